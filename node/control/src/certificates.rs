@@ -9,7 +9,8 @@ pub(crate) mod dns;
 
 use std::{sync::Arc, time::Duration};
 
-use fleet_local::trust::{FilesError, TICKET_KEY_PURPOSE, TLS_KEY_PURPOSE};
+use anyhow::Context as _;
+use fleet_local::trust::{TICKET_KEY_PURPOSE, TLS_KEY_PURPOSE};
 use fleet_model::{
     Command, State, Time,
     command::CertificateChange,
@@ -157,8 +158,8 @@ fn challenge_responses(state: &State) -> Vec<AcmeAnswer> {
 }
 
 /// Generates the self-signed certificate and ticket keys on the leader when they are due.
-pub(super) async fn run(context: Arc<Context>, stopped: watch::Receiver<bool>) {
-    periodic::run_when_due(context, stopped, next_change_at, commit_due_change).await;
+pub(super) async fn run(context: Arc<Context>) {
+    periodic::run_when_due(context, next_change_at, commit_due_change).await;
 }
 
 /// Returns when the next certificate or ticket key must be generated.
@@ -190,31 +191,15 @@ async fn commit_due_change(context: &Context, state: State, now: Time) -> Durati
             return RETRY_DELAY;
         }
     };
-    match context
-        .propose(&Command::Certificate(Box::new(change)))
-        .await
-    {
-        Ok(_) => Duration::ZERO,
-        Err(error) => {
-            tracing::warn!(%error, "cannot commit a TLS key for the ingress");
-            RETRY_DELAY
-        }
-    }
-}
-
-#[derive(Debug, thiserror::Error)]
-enum GenerateError {
-    #[error(transparent)]
-    Files(#[from] FilesError),
-    #[error("cannot generate the self-signed certificate")]
-    Own(#[from] fleet_trust::AuthorityError),
+    let command = Command::Certificate(Box::new(change));
+    periodic::commit(context, &command, "cannot commit a TLS key for the ingress").await
 }
 
 fn due_change(
     context: &Context,
     state: &State,
     now: Time,
-) -> Result<Option<CertificateChange>, GenerateError> {
+) -> anyhow::Result<Option<CertificateChange>> {
     let cluster_key = context.cluster_key();
     let date = certificate_time(now);
     if state.self_signed_due(date) {
@@ -222,7 +207,8 @@ fn due_change(
         let self_signed = SelfSignedIssuer::generate(
             &domain,
             std::time::UNIX_EPOCH + Duration::from_millis(date.0),
-        )?;
+        )
+        .context("cannot generate the self-signed certificate")?;
         let before = state.certificates.get(SELF_SIGNED);
         return Ok(Some(CertificateChange::SelfSigned {
             domain,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use fleet_local::duties::Duties;
+use futures::FutureExt as _;
 use tokio::sync::watch;
 
 use crate::{
@@ -12,7 +13,7 @@ use crate::{
     git, leader, monitor, sessions, ssh,
 };
 
-/// Starts all duties. Some finish their current step when `stopped` becomes true.
+/// Starts all duties. Planning and membership changes end when `stopped` becomes true.
 pub(super) fn spawn(context: &Arc<Context>, stopped: &watch::Receiver<bool>) -> Duties {
     let mut duties = Duties::new(&context.alarms);
     // A leader without one of these does nothing, so it must make room for another. Any other panic
@@ -29,10 +30,9 @@ pub(super) fn spawn(context: &Arc<Context>, stopped: &watch::Receiver<bool>) -> 
     duties.spawn_essential("waiting calls", shared_waits::run(context.clone()));
 
     macro_rules! spawn {
-        ($($name:literal => $run:path $([$stopped:ident])?;)*) => {$({
+        ($($name:literal => $run:path;)*) => {$({
             let context = context.clone();
-            $(let $stopped = $stopped.clone();)?
-            duties.spawn($name, move || $run(context.clone() $(, $stopped.clone())?));
+            duties.spawn($name, move || $run(context.clone()));
         })*};
     }
     spawn! {
@@ -44,10 +44,30 @@ pub(super) fn spawn(context: &Arc<Context>, stopped: &watch::Receiver<bool>) -> 
         "certificate files" => reload_certificate;
         "audit records" => auth::call::commit_notes;
         "CA rotation" => auth::rotation::run;
-        "certificates" => certificates::run [stopped];
-        "ACME" => certificates::acme::run [stopped];
-        "copies of artefacts" => blobs::copies::run [stopped];
-        "retention of artefacts" => blobs::retention::run [stopped];
+        "certificates" => certificates::run;
+        "copies of artefacts" => blobs::copies::run;
+        "retention of artefacts" => blobs::retention::run;
+        "scheduled backups" => leader::scheduled_backups::run;
+        "off-site backups" => leader::offsite_backups::run;
+        "gateway tables" => sessions::gateway::compute_tables;
+        "status reports" => monitor::run;
+        "the list of problems" => monitor::problems::run;
+        "the history of metrics" => monitor::history::run;
+        "Prometheus metrics" => monitor::metrics::run;
+    }
+
+    // These start with each term in which this node is the leader, and are cancelled at its end.
+    macro_rules! spawn_on_leader {
+        ($($name:literal => $run:path;)*) => {$({
+            let context = context.clone();
+            duties.spawn($name, move || {
+                let context = context.clone();
+                async move { context.while_leader(|| $run(&context).boxed()).await }
+            });
+        })*};
+    }
+    spawn_on_leader! {
+        "ACME" => certificates::acme::run;
         "snapshots and restores" => leader::data_snapshots::run;
         "moves" => leader::moves::run;
         "measured memory" => leader::memory::run;
@@ -57,18 +77,11 @@ pub(super) fn spawn(context: &Arc<Context>, stopped: &watch::Receiver<bool>) -> 
         "copies for standbys" => leader::standbys::run;
         "WAL archives" => leader::archives::run;
         "inspections of databases" => leader::inspections::run;
-        "scheduled backups" => leader::scheduled_backups::run [stopped];
-        "off-site backups" => leader::offsite_backups::run [stopped];
         "notifications" => leader::notifications::run;
         "heartbeats" => leader::heartbeat::run;
         "audit log and tokens" => leader::team::run;
         "log settings" => leader::logs::run;
         "external metrics" => leader::external_metrics::run;
-        "gateway tables" => sessions::gateway::compute_tables;
-        "status reports" => monitor::run;
-        "the list of problems" => monitor::problems::run;
-        "the history of metrics" => monitor::history::run;
-        "Prometheus metrics" => monitor::metrics::run;
     }
     duties
 }

@@ -16,7 +16,6 @@ use fleet_model::{
 };
 use fleet_proto::internal::{HasRequest, blobs_client::BlobsClient};
 use fleet_trust::ExpectedPeer;
-use tokio::sync::watch;
 
 use crate::context::{Context, forward, periodic::RETRY_DELAY};
 
@@ -41,14 +40,14 @@ impl Queue {
     }
 }
 
-pub(crate) async fn run(context: Arc<Context>, stopped: watch::Receiver<bool>) {
+pub(crate) async fn run(context: Arc<Context>) {
     tokio::join!(
-        serve(Queue::Builds, context.clone(), stopped.clone()),
-        serve(Queue::Snapshots, context, stopped),
+        serve(Queue::Builds, context.clone()),
+        serve(Queue::Snapshots, context),
     );
 }
 
-async fn serve(queue: Queue, context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
+async fn serve(queue: Queue, context: Arc<Context>) {
     let mut state = context.state.clone();
     let mut compare = tokio::time::interval(COMPARE_INTERVAL);
     let mut missing_copies = MissingCopies::default();
@@ -73,7 +72,6 @@ async fn serve(queue: Queue, context: Arc<Context>, mut stopped: watch::Receiver
                 && new.nodes.ptr_eq(&current.nodes))
         };
         tokio::select! {
-            _ = stopped.changed() => return,
             has_ended = async { state.wait_for(is_relevant).await.is_err() } => if has_ended { return },
             () = tokio::time::sleep(FETCH_RETRY_DELAY), if missing => {}
             _ = compare.tick() => match self::compare(&context, queue).await {

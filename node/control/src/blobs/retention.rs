@@ -14,7 +14,7 @@ use fleet_model::{
     ids::Digest,
     rules::{copies, retention::Retention},
 };
-use tokio::{sync::watch, time::sleep};
+use tokio::time::sleep;
 
 use crate::context::{
     Context,
@@ -28,7 +28,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// to use it.
 const GRACE_PERIOD: Duration = Duration::from_secs(120);
 
-pub(crate) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
+pub(crate) async fn run(context: Arc<Context>) {
     let mut states = context.state.clone();
     let mut retention = Retention::default();
     // Objects that builds or snapshots refer to, and formerly referenced ones that this node still
@@ -50,17 +50,13 @@ pub(crate) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
             delete_builds(&context, &confirmed, &mut retention).await;
             delete_objects(&context, &objects - &copies::referenced(&confirmed)).await;
         }
-        tokio::select! {
-            _ = stopped.changed() => return,
-            () = sleep(pause) => {}
-        }
+        sleep(pause).await;
         let changed = |new: &State| {
             !new.builds.ptr_eq(&state.builds)
                 || !new.releases.ptr_eq(&state.releases)
                 || !new.snapshots.ptr_eq(&state.snapshots)
         };
         tokio::select! {
-            _ = stopped.changed() => return,
             new = states.wait_for(changed) => if new.is_err() { return },
             () = sleep(RETRY_DELAY), if needs_cleanup => {}
         }

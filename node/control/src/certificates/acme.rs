@@ -19,7 +19,7 @@ use fleet_model::{
     command::{AcmeChange, AcmeFailed, CertificateChange, Code},
     traffic::certificate::acme::Order,
 };
-use tokio::sync::{Mutex, watch};
+use tokio::sync::Mutex;
 
 use self::error::AcmeError;
 use crate::{
@@ -43,20 +43,14 @@ struct PendingOrder {
     order: u64,
 }
 
-pub(crate) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
-    let run_term = || async {
-        let client = Arc::new(AcmeClient {
-            context: context.clone(),
-            account_lock: Mutex::new(()),
-        });
-        tokio::select! {
-            () = process_orders(client.clone()) => {}
-            () = client.query_renewal_info() => {}
-        }
-    };
+pub(crate) async fn run(context: &Arc<Context>) {
+    let client = Arc::new(AcmeClient {
+        context: context.clone(),
+        account_lock: Mutex::new(()),
+    });
     tokio::select! {
-        _ = stopped.changed() => {}
-        () = context.while_leader(run_term) => {}
+        () = process_orders(client.clone()) => {}
+        () = client.query_renewal_info() => {}
     }
 }
 

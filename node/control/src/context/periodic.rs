@@ -3,8 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use fleet_local::clock::thread_time;
-use fleet_model::{State, Time};
-use tokio::sync::watch;
+use fleet_model::{Command, State, Time};
 
 use crate::context::Context;
 
@@ -28,19 +27,17 @@ pub(crate) fn paced<T>(shortest: Duration, scan: impl FnOnce() -> T) -> (T, Dura
 /// returns the delay before the next check.
 pub(crate) async fn run_when_due(
     context: Arc<Context>,
-    mut stopped: watch::Receiver<bool>,
+
     next_run_at: impl Fn(&State, Time) -> Option<Time>,
     task: impl AsyncFn(&Context, State, Time) -> Duration,
 ) {
     let mut leadership = context.consensus.leadership();
     let mut state = context.state.clone();
-    loop {
-        tokio::select! {
-            _ = stopped.changed() => return,
-            leads = leadership.wait_for(|leadership| leadership.is_self) => {
-                if leads.is_err() { return }
-            }
-        }
+    while leadership
+        .wait_for(|leadership| leadership.is_self)
+        .await
+        .is_ok()
+    {
         let now = context.now();
         let next = next_run_at(&state.borrow_and_update(), now);
         let pause = match next {
@@ -57,9 +54,18 @@ pub(crate) async fn run_when_due(
         };
         // A state change can move the next run, so it ends a long pause, but not a retry delay.
         tokio::select! {
-            _ = stopped.changed() => return,
             changed = state.changed(), if pause > RETRY_DELAY => if changed.is_err() { return },
             () = tokio::time::sleep(pause) => {}
         }
     }
+}
+
+/// Commits the result of a task of [`run_when_due`], and returns the delay before the next check.
+/// `failure` is logged if that fails.
+pub(crate) async fn commit(context: &Context, command: &Command, failure: &str) -> Duration {
+    if let Err(error) = context.propose(command).await {
+        tracing::warn!(%error, "{failure}");
+        return RETRY_DELAY;
+    }
+    Duration::ZERO
 }

@@ -1,6 +1,6 @@
 //! The leader's task that keeps the addresses of working ingresses in DNS.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::Result;
 use fleet_model::{
@@ -11,7 +11,6 @@ use fleet_model::{
     status::Source,
     traffic::addresses::AddressRecords,
 };
-use futures::FutureExt as _;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
@@ -24,10 +23,6 @@ const POLL: Duration = Duration::from_secs(1);
 const INTERVAL: Duration = Duration::from_mins(5);
 const FIRST_RETRY: Duration = Duration::from_secs(2);
 const MAX_RETRY: Duration = Duration::from_mins(1);
-
-pub(crate) async fn run(context: Arc<Context>) {
-    context.while_leader(|| keep(&context).boxed()).await;
-}
 
 /// Returns the public addresses of the ingresses, each with its node.
 pub(crate) fn owners(context: &Context, state: &State) -> BTreeMap<String, NodeId> {
@@ -43,7 +38,7 @@ pub(crate) fn owners(context: &Context, state: &State) -> BTreeMap<String, NodeI
     addresses::owners(state, &known.unwrap_or_default(), reported)
 }
 
-async fn keep(context: &Context) {
+pub(crate) async fn run(context: &Context) {
     let (mut uptimes, mut last) = (Uptimes::default(), None);
     let (mut due, mut retry) = (Instant::now(), FIRST_RETRY);
     loop {

@@ -36,11 +36,7 @@ const REPORTED_FAILURE: u32 = 3;
 /// The progress is recorded after this many segments, so that a new leader repeats few.
 const BATCH: usize = 32;
 
-pub(crate) async fn run(context: Arc<Context>) {
-    context.while_leader(|| run_archivers(&context)).await;
-}
-
-async fn run_archivers(context: &Arc<Context>) {
+pub(crate) async fn run(context: &Arc<Context>) {
     let mut states = context.state.clone();
     let mut tasks = PerKey::new(&context.alarms, "WAL archives");
     let base_turn = Arc::new(Semaphore::new(1));

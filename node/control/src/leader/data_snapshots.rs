@@ -21,11 +21,7 @@ use crate::{
     errors::CommandError,
 };
 
-pub(crate) async fn run(context: Arc<Context>) {
-    context.while_leader(|| run_transfers(&context)).await;
-}
-
-async fn run_transfers(context: &Arc<Context>) {
+pub(crate) async fn run(context: &Arc<Context>) {
     let mut states = context.state.clone();
     let mut attempts = PerKey::new(&context.alarms, "snapshots and restores");
     loop {

@@ -38,11 +38,7 @@ type Reading = Result<u64, String>;
 
 /// Records the last value of each metric once per second, the rate at which the autoscaler's other
 /// inputs arrive.
-pub(crate) async fn run(context: Arc<Context>) {
-    context.while_leader(|| record(&context)).await;
-}
-
-async fn record(context: &Arc<Context>) {
+pub(crate) async fn run(context: &Arc<Context>) {
     let mut readers = PerKey::new(&context.alarms, "external metrics");
     let mut readings: BTreeMap<ServiceKey, watch::Receiver<Option<Reading>>> = BTreeMap::new();
     let mut ticks = interval(Duration::from_secs(1));

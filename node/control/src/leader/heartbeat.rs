@@ -1,6 +1,6 @@
 //! Calls an outside monitor every minute, so that it notices a cluster that sends nothing.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use fleet_model::command::ProblemChange;
 use tokio::time::{MissedTickBehavior, interval};
@@ -11,11 +11,7 @@ const INTERVAL: Duration = Duration::from_secs(60);
 /// So many failed requests in a row are a problem.
 const ATTEMPTS: u32 = 3;
 
-pub(crate) async fn run(context: Arc<Context>) {
-    context.while_leader(|| beat(&context)).await;
-}
-
-async fn beat(context: &Context) {
+pub(crate) async fn run(context: &Context) {
     let (mut ticks, mut failures) = (interval(INTERVAL), 0);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

@@ -22,11 +22,7 @@ use crate::workers::tool;
 const INTERVAL: Duration = Duration::from_secs(30);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) async fn run(context: Arc<Context>) {
-    context.while_leader(|| inspect_repeatedly(&context)).await;
-}
-
-async fn inspect_repeatedly(context: &Arc<Context>) {
+pub(crate) async fn run(context: &Arc<Context>) {
     loop {
         sleep(INTERVAL).await;
         let state = context.local_state();

@@ -44,11 +44,7 @@ struct Settings {
 /// The workers that have the last settings: the tunnel of each, and whether it accepts changes.
 type UpToDate = BTreeMap<NodeId, (Arc<Channel>, bool)>;
 
-pub(crate) async fn run(context: Arc<Context>) {
-    context.while_leader(|| distribute(&context)).await;
-}
-
-async fn distribute(context: &Context) {
+pub(crate) async fn run(context: &Context) {
     let (mut states, mut tunnels) = (context.state.clone(), context.workers.connected());
     let (mut current, mut up_to_date) = (Settings::default(), UpToDate::new());
     loop {

@@ -1,6 +1,6 @@
 //! Loads builds and snapshots from the bucket when the control nodes with all their copies are gone.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::Context as _;
 use fleet_model::{Command, State, ids::Digest, rules::copies};
@@ -10,11 +10,7 @@ use crate::{context::Context, offsite::settings};
 
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 
-pub(crate) async fn run(context: Arc<Context>) {
-    context.while_leader(|| load_repeatedly(&context)).await;
-}
-
-async fn load_repeatedly(context: &Context) {
+pub(crate) async fn run(context: &Context) {
     let (mut states, mut absent) = (context.state.clone(), BTreeSet::new());
     loop {
         let state = context.local_state();

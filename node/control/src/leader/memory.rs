@@ -1,6 +1,6 @@
 //! The leader's task that commits the measured memory of nodes and services.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use tokio::time::sleep;
 
@@ -8,11 +8,7 @@ use crate::context::{Context, periodic::paced};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-pub(crate) async fn run(context: Arc<Context>) {
-    context.while_leader(|| record(&context)).await;
-}
-
-async fn record(context: &Context) {
+pub(crate) async fn run(context: &Context) {
     loop {
         let (state, reports) = (context.local_state(), context.observations.memory());
         let (commands, pause) = paced(INTERVAL, move || reports.plan(&state, context.now()));

@@ -36,12 +36,8 @@ const PREFETCH_INTERVAL: Duration = Duration::from_mins(10);
 
 type Moves = watch::Receiver<imbl::OrdMap<MoveId, Move>>;
 
-pub(crate) async fn run(context: Arc<Context>) {
-    context.while_leader(|| supervise(&context)).await;
-}
-
 /// A task ends when its mirror is closed, or when the sources have moved.
-async fn supervise(context: &Arc<Context>) {
+pub(crate) async fn run(context: &Arc<Context>) {
     let key = |it: &Mirror| {
         (
             it.id,

@@ -30,11 +30,7 @@ const PAUSED_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub(crate) async fn run(context: Arc<Context>) {
-    context.while_leader(|| run_passes(&context)).await;
-}
-
-async fn run_passes(context: &Arc<Context>) {
+pub(crate) async fn run(context: &Arc<Context>) {
     let mut states = context.state.clone();
     let mut attempts = PerKey::new(&context.alarms, "moves");
     loop {

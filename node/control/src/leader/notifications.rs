@@ -24,25 +24,21 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(15);
 const MAX_LAG: u64 = event::KEPT as u64 / 5;
 
 /// Keeps one task per channel, so that a slow receiver delays no other.
-pub(crate) async fn run(context: Arc<Context>) {
-    context
-        .while_leader(|| async {
-            let mut states = context.state.clone();
-            let mut tasks = PerKey::new(&context.alarms, "notifications");
-            loop {
-                let team = states.borrow().team.clone();
-                tasks.retain(|id| team.channels.contains_key(id));
-                for id in team.channels.keys() {
-                    tasks.ensure(id.clone(), || serve(context.clone(), id.clone()));
-                }
-                let changed = states.wait_for(|state| !Arc::ptr_eq(&state.team, &team));
-                tokio::select! {
-                    changed = changed => if changed.is_err() { return },
-                    () = tasks.ended() => {}
-                }
-            }
-        })
-        .await;
+pub(crate) async fn run(context: &Arc<Context>) {
+    let mut states = context.state.clone();
+    let mut tasks = PerKey::new(&context.alarms, "notifications");
+    loop {
+        let team = states.borrow().team.clone();
+        tasks.retain(|id| team.channels.contains_key(id));
+        for id in team.channels.keys() {
+            tasks.ensure(id.clone(), || serve(context.clone(), id.clone()));
+        }
+        let changed = states.wait_for(|state| !Arc::ptr_eq(&state.team, &team));
+        tokio::select! {
+            changed = changed => if changed.is_err() { return },
+            () = tasks.ended() => {}
+        }
+    }
 }
 
 async fn serve(context: Arc<Context>, id: Arc<str>) {

@@ -15,7 +15,6 @@ use fleet_model::{
     time::Millis,
 };
 use fleet_offsite::{Backup, Blob, Contents, Error, Listed, Repository};
-use tokio::sync::watch;
 
 use crate::{
     blobs::copies,
@@ -31,14 +30,8 @@ const PRUNING_TIMEOUT: Duration = Duration::from_secs(600);
 /// The number of gaps that the state and the event name.
 const NAMED_GAPS: usize = 5;
 
-pub(crate) async fn run(context: Arc<Context>, stopped: watch::Receiver<bool>) {
-    periodic::run_when_due(
-        context,
-        stopped,
-        |state, _| offsite::next_backup_at(state),
-        take,
-    )
-    .await;
+pub(crate) async fn run(context: Arc<Context>) {
+    periodic::run_when_due(context, |state, _| offsite::next_backup_at(state), take).await;
 }
 
 /// Takes a backup and commits the result. Returns the delay before the next check.
@@ -75,13 +68,8 @@ async fn take(context: &Context, state: State, now: Time) -> Duration {
             }
         }
     };
-    match context.propose(&command.into()).await {
-        Ok(_) => Duration::ZERO,
-        Err(error) => {
-            tracing::warn!(%error, "cannot record the result of an off-site backup");
-            RETRY_DELAY
-        }
-    }
+    let failure = "cannot record the result of an off-site backup";
+    periodic::commit(context, &command.into(), failure).await
 }
 
 async fn back_up(

@@ -17,18 +17,15 @@ use fleet_model::{
     command::BackupResult,
 };
 use fleet_trust::hex;
-use tokio::sync::watch;
 
 use crate::{
-    context::Context,
-    context::periodic::{self, RETRY_DELAY},
+    context::{Context, periodic},
     store::backup::{BackupContents, BackupError},
 };
 
-pub(crate) async fn run(context: Arc<Context>, stopped: watch::Receiver<bool>) {
+pub(crate) async fn run(context: Arc<Context>) {
     periodic::run_when_due(
         context,
-        stopped,
         // A rehearsal that shares the directory would delete the files of the real cluster.
         |state, _| {
             state
@@ -75,13 +72,7 @@ async fn take(context: &Context, state: State, now: Time) -> Duration {
         at: now,
         result,
     };
-    match context.propose(&command).await {
-        Ok(_) => Duration::ZERO,
-        Err(error) => {
-            tracing::warn!(%error, "cannot record the result of a backup");
-            RETRY_DELAY
-        }
-    }
+    periodic::commit(context, &command, "cannot record the result of a backup").await
 }
 
 fn directory(context: &Context, schedule: &Schedule) -> PathBuf {

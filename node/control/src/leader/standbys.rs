@@ -17,11 +17,7 @@ use crate::workers::tool;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-pub(crate) async fn run(context: Arc<Context>) {
-    context.while_leader(|| supervise(&context)).await;
-}
-
-async fn supervise(context: &Arc<Context>) {
+pub(crate) async fn run(context: &Arc<Context>) {
     let mut tasks = PerKey::new(&context.alarms, "copies for standbys");
     loop {
         let state = context.local_state();

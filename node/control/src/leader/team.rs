@@ -1,6 +1,6 @@
 //! Compresses the audit log, and reports the tokens that expire soon.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use fleet_model::{Command, command::TokenChange, team::audit::SEGMENT_RECORDS};
 use tokio::time::sleep;
@@ -12,11 +12,8 @@ use crate::{
 
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
 
-pub(crate) async fn run(context: Arc<Context>) {
-    tokio::join!(
-        context.while_leader(|| pack_audit(&context)),
-        context.while_leader(|| report_expiring(&context))
-    );
+pub(crate) async fn run(context: &Context) {
+    tokio::join!(pack_audit(context), report_expiring(context));
 }
 
 async fn pack_audit(context: &Context) {

@@ -41,8 +41,8 @@ struct Settings {
     forwarders: LogForwarders,
 }
 
-/// The workers that have the last settings: the tunnel of each, and whether it accepts changes.
-type UpToDate = BTreeMap<NodeId, (Arc<Channel>, bool)>;
+/// The workers that have the last settings, each with its tunnel.
+type UpToDate = BTreeMap<NodeId, Arc<Channel>>;
 
 pub(crate) async fn run(context: &Context) {
     let (mut states, mut tunnels) = (context.state.clone(), context.workers.connected());
@@ -100,29 +100,30 @@ async fn update(
             .clone()
             .into_iter()
             .map(|(node, tunnel)| async move {
-                let known = up_to_date
+                let is_known = up_to_date
                     .get(&node)
-                    .filter(|(it, _)| Arc::ptr_eq(it, &tunnel));
-                let retention = match known {
-                    Some(known) if is_unchanged => return Some((node, known.clone())),
-                    Some((_, true)) => change.clone(),
-                    _ => LogRetention {
+                    .is_some_and(|known| Arc::ptr_eq(known, &tunnel));
+                if is_known && is_unchanged {
+                    return Some((node, tunnel));
+                }
+                let retention = if is_known {
+                    change.clone()
+                } else {
+                    LogRetention {
                         environments: new.environments.values().cloned().collect(),
                         term: new.term,
                         ..LogRetention::default()
-                    },
+                    }
                 };
-                let forwarders =
-                    (known.is_none() || has_new_forwarders).then(|| new.forwarders.clone());
+                let forwarders = (!is_known || has_new_forwarders).then(|| new.forwarders.clone());
                 let size = retention.environments.len();
                 let sent = Box::pin(send(&tunnel, retention, forwarders)).await;
                 crate::sessions::pause_after(size / ENVIRONMENTS_PER_MESSAGE).await;
-                let accepts_changes = sent
-                    .inspect_err(
-                        |error| tracing::warn!(%node, error, "cannot send the log settings"),
-                    )
-                    .ok()?;
-                Some((node, (tunnel, accepts_changes)))
+                if let Err(error) = sent {
+                    tracing::warn!(%node, error, "cannot send the log settings");
+                    return None;
+                }
+                Some((node, tunnel))
             }),
     );
     let results: Vec<_> = stream::iter(calls)
@@ -132,22 +133,18 @@ async fn update(
     results.into_iter().flatten().collect()
 }
 
-/// Returns whether the worker accepts changes.
 async fn send(
     channel: &Channel,
     retention: LogRetention,
     forwarders: Option<LogForwarders>,
-) -> Result<bool, String> {
+) -> Result<(), String> {
     let mut store = NodeLogsClient::new(channel.clone());
     let mut forwarding = LogForwardingClient::new(channel.clone());
     let configure =
         OptionFuture::from(forwarders.map(|it| call(RETRY_DELAY, forwarding.configure(it))));
     let (stored, configured) =
         tokio::join!(call(RETRY_DELAY, store.set_retention(retention)), configure);
-    configured
-        .transpose()
-        .and(stored)
-        .map(|it| it.accepts_changes)
+    configured.transpose().and(stored).map(drop)
 }
 
 /// Awaits a call to a worker. The error is a reason that can be shown to the user.

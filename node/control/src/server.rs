@@ -17,10 +17,11 @@ use tonic_health::{
     pb::health_server::{Health, HealthServer},
     server::HealthReporter,
 };
+use tower::layer::layer_fn;
 
 use crate::{
     api,
-    auth::access_control::AccessControlLayer,
+    auth::access_control::AccessControl,
     cluster::replica,
     context::Context,
     limits::{
@@ -74,6 +75,10 @@ pub(super) async fn run(
     .add_service(context.consensus.service());
     add_streams(&mut routes, &context);
     let incoming = context.node.trust.incoming(listener);
+    let access_control = layer_fn(move |inner| AccessControl {
+        context: context.clone(),
+        inner,
+    });
     Server::builder()
         .tcp_nodelay(true)
         // Longer than the intervals at which nodes report, so that those connections need no pings.
@@ -81,7 +86,7 @@ pub(super) async fn run(
         .http2_keepalive_timeout(Some(Duration::from_secs(4)))
         .max_concurrent_streams(1024)
         .layer(ErrorDetailsLayer)
-        .layer(AccessControlLayer(context.clone()))
+        .layer(access_control)
         .add_routes(routes.add_service(health_service))
         .serve_with_incoming_shutdown(incoming, wait_until_stopped(stopped))
         .await

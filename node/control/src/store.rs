@@ -7,4 +7,5 @@ pub mod coverage;
 pub(crate) mod export;
 pub mod history;
 pub(crate) mod sealed;
+pub(crate) mod sink;
 pub mod state_machine;

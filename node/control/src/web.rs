@@ -11,11 +11,11 @@ use fleet_proto::web;
 use http::{Request, Response};
 use tokio::sync::Semaphore;
 use tonic::{Code, Status, body::Body};
-use tower::{Layer as _, ServiceExt as _};
+use tower::ServiceExt as _;
 
 use crate::{
     api::{self, Gate},
-    auth::access_control::AccessControlLayer,
+    auth::access_control::AccessControl,
     context::Context,
     errors::{unavailable, with_reason},
     urls,
@@ -64,10 +64,11 @@ fn site(context: Arc<Context>, request: &Request<Body>) -> Result<Site, Status> 
         anonymous_calls: Arc::new(Semaphore::new(1)),
         probation: fleet_trust::Probation::default(),
     };
-    let api = AccessControlLayer(context.clone()).layer(Gate {
-        context,
+    let inner = Gate {
+        context: context.clone(),
         caller: None,
-    });
+    };
+    let api = AccessControl { context, inner };
     let api = api.map_request(move |mut request: Request<Body>| {
         request.extensions_mut().insert(client.clone());
         request

@@ -2,9 +2,6 @@
 
 mod import;
 
-use std::io::{self, BufWriter, Write};
-
-use bytes::Bytes;
 use fleet_model::{
     State,
     ids::EnvironmentKey,
@@ -20,10 +17,11 @@ use tonic::{Request, Status, Streaming};
 use super::{Api, Reply, message, reply, resolve};
 use crate::{
     errors::{failed_precondition, invalid_field, rejected, with_causes},
-    store::export::{ExportHeader, write},
+    store::{
+        export::{ExportHeader, write},
+        sink,
+    },
 };
-
-const CHUNK_BYTES: usize = 256 * 1024;
 
 /// The number of chunks buffered for a slow client.
 const QUEUE_CAPACITY: usize = 4;
@@ -158,30 +156,12 @@ async fn send(
         omitted: export.omitted,
         hold: export.hold.unwrap_or_default(),
     };
-    let out = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(chunks));
+    let out = sink::chunked(move |chunk| {
+        let response = v1::ExportResponse { chunk, last: false };
+        chunks.blocking_send(Ok(response)).is_ok()
+    });
     tokio::task::spawn_blocking(move || write(&header, &export.import, &store, out))
         .await
         .map_err(|_| Status::internal("the export panicked"))?
         .map_err(|error| failed_precondition("NO_ARTEFACT", with_causes(&error), "try again"))
-}
-
-/// Sends each write as one chunk, and blocks while the client is behind.
-struct ChunkWriter(mpsc::Sender<Chunk>);
-
-impl Write for ChunkWriter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let length = bytes.len().min(CHUNK_BYTES);
-        let response = v1::ExportResponse {
-            chunk: Bytes::copy_from_slice(&bytes[..length]),
-            last: false,
-        };
-        match self.0.blocking_send(Ok(response)) {
-            Ok(()) => Ok(length),
-            Err(_) => Err(io::ErrorKind::BrokenPipe.into()),
-        }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }

@@ -29,7 +29,7 @@ use futures::future::{BoxFuture, Either, FutureExt as _, ready};
 use http::{HeaderMap, Request, Response, header::AUTHORIZATION};
 use tokio::{sync::Semaphore, time::timeout};
 use tonic::{Code, Status, body::Body};
-use tower::{Layer, Service, ServiceExt as _};
+use tower::{Service, ServiceExt as _};
 
 use crate::{
     auth::{authority::digest, caller::Caller, tokens},
@@ -42,23 +42,9 @@ use crate::{
 const ANONYMOUS_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone)]
-pub(crate) struct AccessControlLayer(pub(crate) Arc<Context>);
-
-impl<S> Layer<S> for AccessControlLayer {
-    type Service = AccessControl<S>;
-
-    fn layer(&self, inner: S) -> AccessControl<S> {
-        AccessControl {
-            context: self.0.clone(),
-            inner,
-        }
-    }
-}
-
-#[derive(Clone)]
 pub(crate) struct AccessControl<S> {
-    context: Arc<Context>,
-    inner: S,
+    pub(crate) context: Arc<Context>,
+    pub(crate) inner: S,
 }
 
 impl<S, B> Service<Request<B>> for AccessControl<S>

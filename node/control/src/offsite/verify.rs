@@ -24,6 +24,7 @@ use prost::Message as _;
 use tonic::Status;
 
 use super::{settings, summary::Opened};
+use crate::store::sink::Sink;
 
 pub const COMMAND: &str = fleet_proto::VERIFY_BACKUP;
 
@@ -37,14 +38,14 @@ pub fn run() -> BoxFuture<'static, anyhow::Result<()>> {
         let mut input = Vec::new();
         io::stdin().take(MAX_INPUT_BYTES).read_to_end(&mut input)?;
         let source = v1::BackupSource::decode(&input[..])?;
-        let (read, total) = (Counter::default(), AtomicU64::new(0));
+        let (read, total) = (Arc::new(AtomicU64::new(0)), AtomicU64::new(0));
         let mut work = Box::pin(verify(&source, &read, &total));
         loop {
             let result = tokio::time::timeout(PROGRESS_INTERVAL, &mut work)
                 .await
                 .ok();
             let mut progress = VerifyProgress {
-                read_bytes: read.0.load(Ordering::Relaxed),
+                read_bytes: read.load(Ordering::Relaxed),
                 total_bytes: total.load(Ordering::Relaxed),
                 ..VerifyProgress::default()
             };
@@ -63,7 +64,7 @@ pub fn run() -> BoxFuture<'static, anyhow::Result<()>> {
 
 async fn verify(
     source: &v1::BackupSource,
-    read: &Counter,
+    read: &Arc<AtomicU64>,
     total: &AtomicU64,
 ) -> Result<v1::BackupSummary, Error> {
     let repository = Repository::open(source)?;
@@ -99,8 +100,13 @@ async fn verify(
     );
     let mut unreadable = BTreeMap::new();
     for blob in blobs {
+        let read = read.clone();
+        let count = Sink(move |bytes: &[u8]| {
+            read.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+            io::Result::Ok(())
+        });
         match repository
-            .read_blob(&listed.cluster_id, &blob.digest, read.clone())
+            .read_blob(&listed.cluster_id, &blob.digest, count)
             .await
         {
             Ok(_) => {}
@@ -112,7 +118,7 @@ async fn verify(
     }
     let (mut archived, mut faults) = (BTreeMap::new(), Vec::new());
     for (key, stored) in archives {
-        let progress = |bytes| _ = read.0.fetch_add(bytes, Ordering::Relaxed);
+        let progress = |bytes| _ = read.fetch_add(bytes, Ordering::Relaxed);
         let result = stored.check(&repository, progress).await?;
         archived.insert(key, result.as_ref().ok().copied());
         let found = result.err().into_iter().flatten();
@@ -141,19 +147,4 @@ fn send(progress: &VerifyProgress) -> anyhow::Result<()> {
     out.write_all(&u32::try_from(message.len())?.to_be_bytes())?;
     out.write_all(&message)?;
     Ok(out.flush()?)
-}
-
-/// Discards bytes, and counts them.
-#[derive(Clone, Default)]
-struct Counter(Arc<AtomicU64>);
-
-impl Write for Counter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.fetch_add(bytes.len() as u64, Ordering::Relaxed);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }

@@ -3,12 +3,8 @@
 //!
 //! A backup contains the replicated state and, optionally, the artefacts.
 
-use std::{
-    io::{self, Write},
-    sync::Arc,
-};
+use std::sync::Arc;
 
-use bytes::Bytes;
 use fleet_blobs::Object;
 use fleet_model::{
     State,
@@ -29,12 +25,8 @@ use crate::{
     blobs::copies,
     context::Context,
     errors::failed_precondition,
-    store::backup::BackupContents,
-    store::coverage,
+    store::{backup::BackupContents, coverage, sink},
 };
-
-/// The number of bytes in one message.
-const CHUNK_BYTES: usize = 256 * 1024;
 
 /// The number of messages buffered for a slow client.
 const QUEUE_CAPACITY: usize = 8;
@@ -75,8 +67,17 @@ pub(super) async fn take(context: &Arc<Context>, with_artefacts: bool) -> Result
         if parts.blocking_send(Ok(part(Part::Head(head)))).is_err() {
             return;
         }
-        let last = match contents.write(&header, &store, ChunkWriter::new(&parts)) {
-            Ok(chunks) => Ok(part(Part::Tail(chunks.tail()))),
+        let (mut bytes, mut hash) = (0, Sha256::new());
+        let out = sink::chunked(|chunk| {
+            bytes += chunk.len() as u64;
+            hash.update(&chunk);
+            parts.blocking_send(Ok(part(Part::Chunk(chunk)))).is_ok()
+        });
+        let last = match contents.write(&header, &store, out).map(drop) {
+            Ok(()) => {
+                let sha256 = hex(&hash.finalize());
+                Ok(part(Part::Tail(v1::BackupTail { bytes, sha256 })))
+            }
             Err(error) => Err(Status::aborted(format!("{:#}", anyhow::Error::from(error)))),
         };
         let _ = parts.blocking_send(last);
@@ -118,55 +119,6 @@ fn missing(object: &Object, error: &copies::CopyError) -> Status {
     let message = format!("artefact {} could not be fetched: {error}", object.digest);
     let hint = "a backup without --with-artefacts does not need it";
     failed_precondition("NO_ARTEFACT", message, hint)
-}
-
-/// A writer that sends chunks to the client, and counts and hashes them.
-struct ChunkWriter<'a> {
-    parts: &'a mpsc::Sender<Result<v1::BackupResponse, Status>>,
-    buffer: Vec<u8>,
-    bytes: u64,
-    hash: Sha256,
-}
-
-impl<'a> ChunkWriter<'a> {
-    fn new(parts: &'a mpsc::Sender<Result<v1::BackupResponse, Status>>) -> Self {
-        Self {
-            parts,
-            buffer: Vec::with_capacity(CHUNK_BYTES),
-            bytes: 0,
-            hash: Sha256::new(),
-        }
-    }
-
-    fn tail(self) -> v1::BackupTail {
-        v1::BackupTail {
-            bytes: self.bytes,
-            sha256: hex(&self.hash.finalize()),
-        }
-    }
-}
-
-impl Write for ChunkWriter<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let taken = bytes.len().min(CHUNK_BYTES - self.buffer.len());
-        self.buffer.extend_from_slice(&bytes[..taken]);
-        if self.buffer.len() == CHUNK_BYTES {
-            self.flush()?;
-        }
-        Ok(taken)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        if self.buffer.is_empty() {
-            return Ok(());
-        }
-        let chunk = std::mem::replace(&mut self.buffer, Vec::with_capacity(CHUNK_BYTES));
-        self.hash.update(&chunk);
-        self.bytes += chunk.len() as u64;
-        self.parts
-            .blocking_send(Ok(part(Part::Chunk(Bytes::from(chunk)))))
-            .map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))
-    }
 }
 
 fn part(part: Part) -> v1::BackupResponse {

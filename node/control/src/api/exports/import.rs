@@ -3,12 +3,8 @@
 //! An export has parsed manifests and settings, which are trusted like those of a backup. So only an
 //! admin of the cluster may import.
 
-use std::{
-    io::{self, Read},
-    sync::Arc,
-};
+use std::{io, sync::Arc};
 
-use bytes::Bytes;
 use fleet_model::{
     Command, Detail, Entry, State,
     builtin::DEFAULT_ENVIRONMENT,
@@ -18,7 +14,9 @@ use fleet_model::{
     team::Scope,
 };
 use fleet_proto::v1::{self, ExportKind, WaitGoal, import_request::Part};
-use tokio::runtime::Handle;
+use futures::StreamExt as _;
+use tokio_util::io::StreamReader;
+use tokio_util::io::SyncIoBridge;
 use tonic::{Code, Status, Streaming};
 
 use crate::{
@@ -37,11 +35,12 @@ pub(super) async fn run(
     };
     fingerprint::record(&request);
     let id = request_id(&request.request_id)?;
-    let chunks = ChunkReader {
-        parts,
-        runtime: Handle::current(),
-        rest: Bytes::new(),
-    };
+    let chunks = parts.map(|message| match message.map(|message| message.part) {
+        Ok(Some(Part::Chunk(chunk))) => Ok(chunk),
+        Ok(_) => Err(io::Error::other("only chunks may follow the header")),
+        Err(status) => Err(io::Error::other(status.message().to_owned())),
+    });
+    let chunks = SyncIoBridge::new(StreamReader::new(chunks));
     let reader = blocking(move || Reader::open(chunks)).await?;
     let (header, state) = (reader.header.clone(), api.quorum_read().await?);
     let import = with_target(api, &state, &request, reader.import.clone())?;
@@ -161,28 +160,4 @@ async fn blocking<T: Send + 'static>(
         let hint = format!("nothing was created; {remedy}");
         with_reason(code, reason, with_causes(&error), &hint)
     })
-}
-
-/// Returns the chunks of a request, and blocks until they arrive.
-struct ChunkReader {
-    parts: Streaming<v1::ImportRequest>,
-    runtime: Handle,
-    rest: Bytes,
-}
-
-impl Read for ChunkReader {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        while self.rest.is_empty() {
-            let next = self.runtime.block_on(self.parts.message());
-            let next = next.map_err(|status| io::Error::other(status.message().to_owned()))?;
-            match next.map(|it| it.part) {
-                None => return Ok(0),
-                Some(Some(Part::Chunk(chunk))) => self.rest = chunk,
-                Some(_) => return Err(io::Error::other("only chunks may follow the header")),
-            }
-        }
-        let chunk = self.rest.split_to(out.len().min(self.rest.len()));
-        out[..chunk.len()].copy_from_slice(&chunk);
-        Ok(chunk.len())
-    }
 }

@@ -4,40 +4,40 @@ use std::path::{Path, PathBuf};
 
 use prost::Message as _;
 
-/// Messages that contain secrets. `src/redacted.rs` implements `Debug` for them.
-const WITH_SECRETS: &[&str] = &[
-    ".fleet.v1.GetGitResponse",
-    ".fleet.v1.BucketKeys",
-    ".fleet.v1.EnablePreviewsRequest",
-    ".fleet.v1.AccessLink",
-    ".fleet.internal.SignInRoute",
-    ".fleet.internal.IngressOrder",
-    ".fleet.v1.DnsProvider",
-    ".fleet.v1.BackupSource",
-    ".fleet.v1.SetBucketResponse",
-    ".fleet.internal.WebhookRequest",
-    ".fleet.internal.BuildOrders",
-    ".fleet.v1.AddRegistryRequest",
-    ".fleet.v1.ResourceCredentials",
-    ".fleet.internal.LogForwarder",
-    ".fleet.v1.GetConfigFileResponse",
-    ".fleet.v1.SetConfigFileRequest",
-    ".fleet.v1.LogCollector",
-    ".fleet.v1.AddCertificateRequest",
-    ".fleet.internal.ServedCertificate",
-    ".fleet.internal.TicketKey",
-    ".fleet.internal.StoreKeysRequest",
-    ".fleet.v1.AddUserResponse",
-    ".fleet.v1.IssuedToken",
-    ".fleet.v1.OpenDashboardResponse",
-    ".fleet.v1.RedeemRequest",
-    ".fleet.v1.ExchangeRequest",
-    ".fleet.v1.AddProviderRequest",
-    ".fleet.v1.AddChannelRequest",
-    ".fleet.v1.AddChannelResponse",
-    ".fleet.v1.SetMailServerRequest",
-    ".fleet.v1.RotateSecretResponse",
-    ".fleet.v1.ExportClusterKeyResponse",
+/// The messages that contain secrets, each with the only field that its `Debug` shows.
+const WITH_SECRETS: &[(&str, Option<&str>)] = &[
+    ("internal.BuildOrders", None),
+    ("internal.IngressOrder", Some("fence")),
+    ("internal.LogForwarder", Some("protocol")),
+    ("internal.ServedCertificate", Some("name")),
+    ("internal.SignInRoute", Some("url")),
+    ("internal.StoreKeysRequest", None),
+    ("internal.TicketKey", Some("id")),
+    ("internal.WebhookRequest", Some("app")),
+    ("v1.AccessLink", Some("expires")),
+    ("v1.AddCertificateRequest", Some("name")),
+    ("v1.AddChannelRequest", Some("scope")),
+    ("v1.AddChannelResponse", Some("channel")),
+    ("v1.AddProviderRequest", Some("provider")),
+    ("v1.AddRegistryRequest", Some("server")),
+    ("v1.AddUserResponse", Some("name")),
+    ("v1.BackupSource", Some("location")),
+    ("v1.BucketKeys", Some("access_key_id")),
+    ("v1.DnsProvider", Some("name")),
+    ("v1.EnablePreviewsRequest", Some("app")),
+    ("v1.ExchangeRequest", None),
+    ("v1.ExportClusterKeyResponse", None),
+    ("v1.GetConfigFileResponse", Some("id")),
+    ("v1.GetGitResponse", Some("remote")),
+    ("v1.IssuedToken", Some("token")),
+    ("v1.LogCollector", Some("ca_pem")),
+    ("v1.OpenDashboardResponse", Some("url")),
+    ("v1.RedeemRequest", Some("name")),
+    ("v1.ResourceCredentials", Some("host")),
+    ("v1.RotateSecretResponse", Some("receipt")),
+    ("v1.SetBucketResponse", Some("request")),
+    ("v1.SetConfigFileRequest", Some("id")),
+    ("v1.SetMailServerRequest", Some("from")),
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -61,15 +61,38 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .for_each(|file| file.source_code_info = None);
     std::fs::write(out.join("fleet.v1.types.bin"), public.encode_to_vec())?;
 
+    std::fs::write(
+        out.join("redacted.rs"),
+        String::from_iter(WITH_SECRETS.iter().map(redacted_debug)),
+    )?;
     tonic_prost_build::configure()
         .bytes(".")
         .btree_map(".")
-        .skip_debug(WITH_SECRETS)
+        .skip_debug(
+            WITH_SECRETS
+                .iter()
+                .map(|(name, _)| format!(".fleet.{name}")),
+        )
         .compile_fds(descriptors)?;
     for package in ["fleet.v1.rs", "fleet.internal.rs"] {
         share_transport(&out.join(package))?;
     }
     Ok(())
+}
+
+fn redacted_debug((message, field): &(&str, Option<&str>)) -> String {
+    let path = message.replace('.', "::");
+    let name = message.rsplit('.').next().unwrap_or_default();
+    let field = field.map_or(String::new(), |field| {
+        format!(".field({field:?}, &self.{field})")
+    });
+    format!(
+        "impl std::fmt::Debug for crate::{path} {{
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {{
+                f.debug_struct({name:?}){field}.finish_non_exhaustive()
+            }}
+        }}"
+    )
 }
 
 /// Makes the unary methods in a generated file use `src/unary.rs`. The generator has no option for that.

@@ -41,7 +41,7 @@ use self::{
 };
 use crate::{
     errors::{CommandError, NoQuorum},
-    store::{codec, history::History, sealed},
+    store::{backup::BackupContents, codec, history::History, sealed},
 };
 
 /// The time after which the outcome of a proposal is reported as unknown.
@@ -229,6 +229,17 @@ impl Context {
     /// Returns cluster time, the clock with which the leader timestamps Raft entries.
     pub(crate) fn now(&self) -> fleet_model::Time {
         self.clock.now()
+    }
+
+    /// Returns a backup of `state` without artefacts, taken by this node.
+    pub(crate) fn backup_of(&self, state: State, taken: fleet_model::Time) -> BackupContents {
+        BackupContents {
+            state,
+            term: self.term(),
+            node: self.id(),
+            taken,
+            artefacts: None,
+        }
     }
 
     /// Returns the fencing token for a message to a worker or ingress that is derived from `state`.

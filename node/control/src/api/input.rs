@@ -3,6 +3,8 @@
 use bytes::{BufMut as _, Bytes};
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 
+use http::HeaderMap;
+use http_body::Frame;
 use prost_reflect::{DynamicMessage, MessageDescriptor, Value};
 use tonic::{Status, body::Body};
 
@@ -131,6 +133,13 @@ fn describe(value: &Value) -> String {
         }
         _ => "?".to_owned(),
     }
+}
+
+/// Encodes the status that ends a response.
+pub(crate) fn trailers(status: Status) -> Result<Frame<Bytes>, Status> {
+    let mut trailers = HeaderMap::new();
+    status.add_header(&mut trailers)?;
+    Ok(Frame::trailers(trailers))
 }
 
 /// Encodes a message with the header of gRPC.

@@ -25,7 +25,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-pub(super) use self::server::{Error, Server};
+pub(super) use self::server::{Error, Server, open_repository};
 use crate::Context;
 
 const INTERVAL: Duration = Duration::from_millis(archives::MAX_PAUSE.0);

@@ -8,11 +8,14 @@ use fleet_local::duties::PerKey;
 use fleet_model::{
     Command, State,
     command::{MoveCommand, MoveStep},
-    data::moves::{Move, Phase},
-    data::resource::engine::{Engine, Tool},
+    data::{
+        moves::{Move, Phase},
+        resource::engine::{Engine, Tool},
+    },
+    ids::VolumeId,
     time::Millis,
 };
-use fleet_proto::internal::node_caches_client::NodeCachesClient;
+use fleet_proto::internal::{CopyResponse, CopyStart, node_caches_client::NodeCachesClient};
 use futures::{FutureExt as _, stream};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
@@ -22,13 +25,21 @@ use crate::{
     context::{Context, periodic::RETRY_DELAY},
     errors::CommandError,
     sessions::assignments::prefetch,
-    workers::volumes::{self, Pass, PassReport, Transfer},
+    workers::volumes,
 };
 
 /// The delay before a step or a final pass is repeated. It is short, because requests wait.
 const PAUSED_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pass {
+    /// Runs while processes use the source.
+    Live,
+    /// Requires that the source is unused, and makes the destination a volume.
+    Final,
+}
 
 pub(crate) async fn run(context: &Arc<Context>) {
     let mut states = context.state.clone();
@@ -144,19 +155,24 @@ async fn copy(context: &Context, it: &Move, pass: Pass) -> Result<(), Status> {
     let size_of = |id| state.volumes.get(&id)?.size_to_enforce();
     let count = it.items.len() as u64;
     for (done, item) in (0..).zip(&it.items) {
-        let transfer = Transfer {
-            from: (it.from.node, item.source),
-            to: (it.to.node, item.copy),
+        let start = |volume: VolumeId| CopyStart {
+            volume_id: volume.0,
+            is_final: pass == Pass::Final,
             size_bytes: size_of(item.copy),
+            round: None,
         };
-        let progress = |report: PassReport| {
+        let (from, to) = (
+            (it.from.node, start(item.source)),
+            (it.to.node, start(item.copy)),
+        );
+        let progress = |report: CopyResponse| {
             let of_item = report.done_bytes.saturating_mul(100) / report.changed_bytes.max(1);
             // Clients print each change as a line.
             let percent = (done * 100 + of_item.min(99)) / count / 5 * 5;
             let percent = u8::try_from(percent).ok().filter(|percent| *percent > 0);
             context.observations.record_copied(it.id, percent);
         };
-        match volumes::copy(context, transfer, pass, progress).await {
+        match volumes::connect(context, from, to, progress).await {
             // The copy starts empty too.
             Err(status) if volumes::means_empty(context, item.source, &status) => {}
             result => drop(result?),

@@ -18,11 +18,12 @@ use fleet_offsite::{Backup, Blob, Contents, Error, Listed, Repository};
 
 use crate::{
     blobs::copies,
-    context::Context,
-    context::periodic::{self, RETRY_DELAY},
+    context::{
+        Context,
+        periodic::{self, RETRY_DELAY},
+    },
     errors::with_causes,
     offsite::{settings, summary},
-    store::backup::BackupContents,
 };
 
 /// The rest is pruned after the next backup.
@@ -188,13 +189,7 @@ async fn open_blob(
 
 /// Returns the state as a backup file.
 async fn encode(context: &Context, state: &State, taken: Time) -> Result<Vec<u8>, Error> {
-    let contents = BackupContents {
-        state: state.clone(),
-        term: context.term(),
-        node: context.id(),
-        taken,
-        artefacts: None,
-    };
+    let contents = context.backup_of(state.clone(), taken);
     let store = context.blobs.clone();
     let write = move || contents.write(&contents.header(), &store, Vec::new());
     let written = tokio::task::spawn_blocking(write).await;

@@ -43,13 +43,7 @@ async fn take(context: &Context, state: State, now: Time) -> Duration {
     let Some(schedule) = state.backups.schedule.clone() else {
         return Duration::ZERO;
     };
-    let contents = BackupContents {
-        state,
-        term: context.term(),
-        node: context.id(),
-        taken: now,
-        artefacts: None,
-    };
+    let contents = context.backup_of(state, now);
     let directory = directory(context, &schedule);
     let store = context.blobs.clone();
     let written =

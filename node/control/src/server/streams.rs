@@ -7,7 +7,7 @@ use std::convert::Infallible;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
-use http::{HeaderMap, header::CONTENT_TYPE};
+use http::header::CONTENT_TYPE;
 use http_body::Frame;
 use http_body_util::StreamBody;
 use prost::Message;
@@ -17,7 +17,7 @@ use tonic::{
 };
 use tonic_prost::ProstCodec;
 
-use crate::api::input::frame;
+use crate::api::input::{frame, trailers};
 
 /// Adds a method of `fleet.internal` with a stream in each direction. `limit` is the size of a received message.
 pub(super) fn add<C, In, Out, F, S>(
@@ -53,12 +53,7 @@ fn respond<M: Message + 'static>(
         .chain(stream::iter([Err(Status::ok(""))]))
         .map(|next| match next {
             Ok(message) => Ok(Frame::data(Bytes::from(frame(&message)))),
-            Err(status) => {
-                let mut trailers = HeaderMap::new();
-                status
-                    .add_header(&mut trailers)
-                    .map(|()| Frame::trailers(trailers))
-            }
+            Err(status) => trailers(status),
         });
     let mut response = http::Response::new(Body::new(StreamBody::new(frames)));
     response

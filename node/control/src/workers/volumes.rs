@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
-pub(crate) use self::copy::{Pass, PassReport, Transfer, connect, copy, is_from_destination};
+pub(crate) use self::copy::{connect, is_from_destination};
 use crate::Context;
 
 const CHUNK_BYTES: usize = 256 << 10;

@@ -43,11 +43,8 @@ pub(super) async fn take(context: &Arc<Context>, with_artefacts: bool) -> Result
         false => None,
     };
     let contents = BackupContents {
-        term: context.term(),
-        node: context.id(),
-        taken: context.now(),
-        state,
         artefacts,
+        ..context.backup_of(state, context.now())
     };
     let (parts, stream) = mpsc::channel(QUEUE_CAPACITY);
     let store = context.blobs.clone();

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use fleet_model::cause;
 use futures::{FutureExt as _, StreamExt as _, stream};
-use http::{HeaderMap, Response};
-use http_body::Frame;
+use http::Response;
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use prost_reflect::{DynamicMessage, MessageDescriptor, Value};
 use tonic::{Status, body::Body};
@@ -33,14 +32,8 @@ pub(super) fn until_revoked(body: Body, call: Arc<Call>) -> Body {
 
 /// An error of a body would reset the stream, and the client would not learn the reason.
 pub(super) fn error_as_trailers(body: Body) -> Body {
-    let trailers = |status: Status| {
-        let mut trailers = HeaderMap::new();
-        status
-            .add_header(&mut trailers)
-            .map(|()| Frame::trailers(trailers))
-    };
     Body::new(StreamBody::new(
-        BodyStream::new(body).map(move |frame| frame.or_else(trailers)),
+        BodyStream::new(body).map(|frame| frame.or_else(input::trailers)),
     ))
 }
 

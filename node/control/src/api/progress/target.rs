@@ -23,34 +23,17 @@ use crate::{
 /// A `Goal`, and how the API reports its progress.
 pub(super) struct Target {
     pub(super) goal: Goal,
-    mode: Mode,
+    /// Several of these stand for the same `goal`, and differ in what is reported.
+    requested: WaitGoal,
     /// Only what happens after this log index is reported.
     pub(super) since_index: u64,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Mode {
-    /// Reports the goal's events and progress unchanged.
-    Plain,
-    /// Also reports how each frontend starts: fetching the artefact, starting the process.
-    Steps,
-    /// A failed rollout also counts as reaching the goal.
-    AnyEnd,
-    /// Like `Steps`, and waits until all frontends from before a restart are gone.
-    Restart,
-}
-
 impl Target {
     pub(super) fn find(state: &State, target: &v1::WaitTarget) -> Result<Self, Status> {
-        let mode = match target.goal() {
-            WaitGoal::Promoted => Mode::Steps,
-            WaitGoal::RolloutOver => Mode::AnyEnd,
-            WaitGoal::Restarted => Mode::Restart,
-            _ => Mode::Plain,
-        };
         Ok(Self {
             goal: goal(state, target)?,
-            mode,
+            requested: target.goal(),
             since_index: match target.since_index {
                 0 => state.index,
                 since => since,
@@ -86,14 +69,15 @@ impl Target {
         Some(goal::remaining_on(state, node?))
     }
 
+    /// Whether the client also sees how each frontend starts: fetching the artefact, starting the process.
     pub(super) fn reports_steps(&self) -> bool {
-        matches!(self.mode, Mode::Steps | Mode::Restart)
+        matches!(self.requested, WaitGoal::Promoted | WaitGoal::Restarted)
     }
 
     /// Returns the awaited promotion, unless a later rollout has replaced it.
     pub(super) fn promotion<'a>(&self, state: &'a State) -> Option<&'a Rollout> {
         match &self.goal {
-            Goal::RolloutComplete(key, id, _) if self.mode == Mode::Steps => {
+            Goal::RolloutComplete(key, id, _) if self.requested == WaitGoal::Promoted => {
                 state.rollouts.get(key).filter(|rollout| rollout.id == *id)
             }
             _ => None,
@@ -102,15 +86,17 @@ impl Target {
 
     /// `waiting` lists the conditions that the planner is waiting for.
     pub(super) fn progress(&self, state: &State, waiting: &[Waiting]) -> Progress {
-        if let (Mode::Restart, Goal::CountReached(key)) = (self.mode, &self.goal)
+        if let (WaitGoal::Restarted, Goal::CountReached(key)) = (self.requested, &self.goal)
             && let Some(failure) = frontends::fell_back(state, key, self.since_index)
         {
             return failure;
         }
         let progress = self.goal.progress(state, waiting);
-        match (self.mode, &self.goal, progress) {
-            (Mode::AnyEnd, _, Progress::Failed(reason)) => Progress::Reached(reason),
-            (Mode::Restart, Goal::CountReached(key), Progress::Reached(text)) => {
+        match (self.requested, &self.goal, progress) {
+            // A failed rollout is over too.
+            (WaitGoal::RolloutOver, _, Progress::Failed(reason)) => Progress::Reached(reason),
+            // All frontends from before the restart must be gone.
+            (WaitGoal::Restarted, Goal::CountReached(key), Progress::Reached(text)) => {
                 frontends::restarting(state, key, waiting).unwrap_or(Progress::Reached(text))
             }
             (_, _, progress) => progress,

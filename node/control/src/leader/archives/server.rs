@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use fleet_model::{
-    Time,
+    State, Time,
     data::resource::{
         archive::{END_OBJECT, End, Position, Replay},
         engine::archive_tool,
@@ -76,14 +76,7 @@ impl Server {
         if let Some(repository) = self.repository.get() {
             return Ok(repository);
         }
-        let state = self.context.local_state();
-        let bucket = &state
-            .backups
-            .offsite
-            .as_ref()
-            .ok_or(Error::Outdated)?
-            .bucket;
-        let repository = settings::repository(&self.context.cluster_key(), &state, bucket)?;
+        let repository = open_repository(&self.context, &self.context.local_state())?;
         Ok(self.repository.get_or_init(|| repository))
     }
 
@@ -296,6 +289,15 @@ impl Server {
             other => Ok(other?),
         }
     }
+}
+
+pub(in crate::leader) fn open_repository(
+    context: &Context,
+    state: &State,
+) -> Result<Repository, Error> {
+    let offsite = state.backups.offsite.as_ref().ok_or(Error::Outdated)?;
+    let key = context.cluster_key();
+    Ok(settings::repository(&key, state, &offsite.bucket)?)
 }
 
 fn words<const N: usize>(text: &str) -> Option<[&str; N]> {

@@ -28,9 +28,7 @@ use crate::{
     context::Context,
     errors::with_causes,
     leader::archives,
-    offsite::settings,
-    workers::tool,
-    workers::volumes,
+    workers::{tool, volumes},
 };
 
 /// A database dump or volume export fails if it sends nothing for this long. The limit is high
@@ -102,13 +100,7 @@ pub(super) async fn run(context: &Arc<Context>, task: &Task) -> Result<TransferS
         (Direction::Download { blob }, _) => {
             let (state, (sender, chunks)) = (context.local_state(), mpsc::channel(4));
             let download = async {
-                let bucket = &state
-                    .backups
-                    .offsite
-                    .as_ref()
-                    .ok_or(archives::Error::Outdated)?
-                    .bucket;
-                let repository = settings::repository(&context.cluster_key(), &state, bucket)?;
+                let repository = archives::open_repository(context, &state)?;
                 Ok::<_, archives::Error>(
                     repository
                         .read_snapshot_part(&state.cluster.id, blob, sender)

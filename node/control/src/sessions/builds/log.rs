@@ -7,6 +7,7 @@ use std::{
     sync::Arc,
 };
 
+use anyhow::anyhow;
 use fleet_blobs::{receive::blocking, store};
 use fleet_model::{
     State,
@@ -69,22 +70,16 @@ impl Reader {
         lines
     }
 
-    async fn stored(&self, state: &State, log: &Blob) -> Result<Vec<u8>, ReadError> {
+    async fn stored(&self, state: &State, log: &Blob) -> anyhow::Result<Vec<u8>> {
         if !self.context.blobs.has(&log.digest) {
-            copies::fetch(&self.context, state, &log.digest).await?;
+            copies::fetch(&self.context, state, &log.digest)
+                .await
+                .map_err(|error| anyhow!("cannot copy it to this node: {error}"))?;
         }
         let (store, digest) = (self.context.blobs.clone(), log.digest.clone());
         let offset = self.offset;
         Ok(blocking(move || read(&store, &digest, offset)).await?)
     }
-}
-
-#[derive(Debug, thiserror::Error)]
-enum ReadError {
-    #[error("cannot copy it to this node: {0}")]
-    Copy(#[from] copies::CopyError),
-    #[error(transparent)]
-    Store(#[from] store::Error),
 }
 
 fn read(store: &fleet_blobs::Store, digest: &Digest, offset: u64) -> Result<Vec<u8>, store::Error> {

@@ -3,7 +3,7 @@
 
 use std::{pin::pin, time::Duration};
 
-use fleet_model::ids::{NodeId, VolumeId};
+use fleet_model::ids::NodeId;
 use fleet_proto::internal::{
     CopyRequest, CopyResponse, CopyStart, node_volumes_client::NodeVolumesClient,
 };
@@ -34,70 +34,22 @@ const FROM_DESTINATION: &str = "fleet-from-destination";
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Transfer {
-    pub(crate) from: (NodeId, VolumeId),
-    pub(crate) to: (NodeId, VolumeId),
-    /// The size of the destination, if it has one.
-    pub(crate) size_bytes: Option<u64>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pass {
-    /// Runs while processes use the source.
-    Live,
-    /// Requires that the source is unused, and makes the destination a volume.
-    Final,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct PassReport {
-    /// The entries of the volume.
-    pub(crate) files: u64,
-    /// The entries that this pass sends or compares.
-    pub(crate) changed_files: u64,
-    /// Their size. It is zero until the source has listed the volume.
-    pub(crate) changed_bytes: u64,
-    /// The part of `changed_bytes` that is done.
-    pub(crate) done_bytes: u64,
-    /// The compressed bytes of both directions.
-    pub(crate) sent_bytes: u64,
-    /// For how long a round has paused the users.
-    pub(crate) paused_ms: u64,
-}
-
-/// Sends what has changed since the previous pass, and verifies and syncs the destination. After a
-/// pass that has failed or was dropped, the next one reads both copies in full. A final pass can be
-/// repeated as long as the source does not change.
+/// Starts both sides of a pass or a round, and passes their data on until they end. `progress` gets
+/// the latest response of the source, and the last one is returned.
+///
+/// A pass sends what has changed since the previous one, and verifies and syncs the destination.
+/// After a pass that has failed or was dropped, the next one reads both copies in full. A final pass
+/// can be repeated as long as the source does not change.
 ///
 /// # Errors
 /// `NOT_FOUND` if the source node lacks the volume. After `FAILED_PRECONDITION` (the source is in
 /// use), `ABORTED` or `UNAVAILABLE`, another attempt may succeed. volumes.proto has the others.
-pub(crate) async fn copy(
-    context: &Context,
-    transfer: Transfer,
-    pass: Pass,
-    progress: impl FnMut(PassReport) + Send,
-) -> Result<PassReport, Status> {
-    let start = |(node, volume): (NodeId, VolumeId)| {
-        let start = CopyStart {
-            volume_id: volume.0,
-            is_final: pass == Pass::Final,
-            size_bytes: transfer.size_bytes,
-            round: None,
-        };
-        (node, start)
-    };
-    connect(context, start(transfer.from), start(transfer.to), progress).await
-}
-
-/// Starts both sides of a pass or a round, and passes their data on until they end.
 pub(crate) async fn connect(
     context: &Context,
     from: (NodeId, CopyStart),
     to: (NodeId, CopyStart),
-    progress: impl FnMut(PassReport) + Send,
-) -> Result<PassReport, Status> {
+    progress: impl FnMut(CopyResponse) + Send,
+) -> Result<CopyResponse, Status> {
     let open = async |(node, start): (NodeId, CopyStart), is_source| {
         let state = context.local_state();
         let name = state
@@ -144,16 +96,13 @@ struct Side<S> {
     responses: S,
 }
 
-/// The last response of one worker without its data, and the bytes of data so far.
-type Seen = (CopyResponse, u64);
-
 async fn relay<S: Stream<Item = Result<CopyResponse, Status>> + Unpin>(
     source: Side<S>,
     destination: Side<S>,
     limits: Limits,
-    mut progress: impl FnMut(PassReport),
-) -> Result<PassReport, Status> {
-    let [sent, received] = [(); 2].map(|()| watch::Sender::<Seen>::default());
+    mut progress: impl FnMut(CopyResponse),
+) -> Result<CopyResponse, Status> {
+    let [sent, received] = [(); 2].map(|()| watch::Sender::<CopyResponse>::default());
     let mut both = pin!(futures::future::try_join(
         forward(
             &source.name,
@@ -174,19 +123,11 @@ async fn relay<S: Stream<Item = Result<CopyResponse, Status>> + Unpin>(
     let (mut last_steps, mut last_progress) = ([0; 2], Instant::now());
     loop {
         let ended = timeout(PROGRESS_INTERVAL, &mut both).await;
-        let ((from, forth), (to, back)) = (sent.borrow().clone(), received.borrow().clone());
-        let report = PassReport {
-            files: from.files,
-            changed_files: from.changed_files,
-            changed_bytes: from.changed_bytes,
-            done_bytes: from.done_bytes,
-            sent_bytes: forth + back,
-            paused_ms: from.paused_ms,
-        };
+        let (from, to) = (sent.borrow().clone(), received.borrow().clone());
         if let Ok(result) = ended {
-            return result.map(|_| report);
+            return result.map(|_| from);
         }
-        progress(report);
+        progress(from.clone());
         if last_steps != [from.steps, to.steps] {
             (last_steps, last_progress) = ([from.steps, to.steps], Instant::now());
         } else if last_progress.elapsed() > limits.stall {
@@ -205,14 +146,14 @@ async fn forward(
     name: &str,
     mut responses: impl Stream<Item = Result<CopyResponse, Status>> + Unpin,
     other: mpsc::Sender<CopyRequest>,
-    seen: &watch::Sender<Seen>,
+    seen: &watch::Sender<CopyResponse>,
     limits: Limits,
 ) -> Result<(), Status> {
     while let Some(mut response) =
         from_worker(name, limits, responses.next().map(Option::transpose)).await?
     {
         let data = std::mem::take(&mut response.data);
-        seen.send_modify(|seen| *seen = (response, seen.1 + data.len() as u64));
+        seen.send_replace(response);
         // If the other call has ended, its own stream has the reason.
         match data.is_empty() {
             true => drop(other.try_send(CopyRequest::default())),

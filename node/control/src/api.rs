@@ -52,6 +52,7 @@ mod providers;
 mod receipt;
 mod registries;
 mod releases;
+mod request;
 mod resolve;
 mod resources;
 mod rollouts;
@@ -80,7 +81,7 @@ use tower::ServiceExt as _;
 pub(crate) use self::gate::{Gate, describe_method};
 use self::handle::Api;
 use crate::{
-    context::Context,
+    context::{CommandOutcome, Context},
     errors::{invalid, invalid_field},
     outbound,
 };
@@ -99,8 +100,16 @@ impl Api {
         id: &str,
         command: impl Into<Command>,
     ) -> Result<v1::Receipt, Status> {
-        let outcome = self.commit(&request_id(id)?, command.into()).await?;
-        Ok(receipt::new(&outcome))
+        Ok(receipt::new(&self.commit_request(id, command).await?))
+    }
+
+    /// Validates the request id, and commits.
+    async fn commit_request(
+        &self,
+        id: &str,
+        command: impl Into<Command>,
+    ) -> Result<CommandOutcome, Status> {
+        self.commit(&request_id(id)?, command.into()).await
     }
 
     /// Only an admin of the cluster can make nodes connect to a private address.
@@ -158,6 +167,15 @@ fn request_id(id: &str) -> Result<RequestId, Status> {
         ));
     }
     Ok(RequestId(id.into()))
+}
+
+/// Runs `work` on a thread that may block. `what` names it in the error after a panic.
+async fn blocking<T: Send + 'static>(
+    what: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Status> {
+    let result = tokio::task::spawn_blocking(work).await;
+    result.map_err(|_| Status::internal(format!("{what} panicked")))
 }
 
 /// Formats a time for a sentence, as the tables of the command line do.

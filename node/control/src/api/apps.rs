@@ -127,9 +127,7 @@ impl Apps for Api {
     ) -> Reply<v1::CancelRolloutResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let (_, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (_, key) = self.target_environment(&request).await?;
         let environment = key.clone();
         let command = Command::CancelRollout { environment };
         let outcome = self.commit(&id, command).await?;

@@ -8,7 +8,7 @@ use fleet_model::{
 use fleet_proto::v1::{self, audit_server::Audit};
 use tonic::{Request, Response, Status};
 
-use super::{Api, Reply, instant, message, page, resolve};
+use super::{Api, Reply, blocking, instant, message, page, resolve};
 use crate::store::audit;
 
 const DEFAULT_PAGE_SIZE: usize = 1_000;
@@ -21,9 +21,10 @@ impl Audit for Api {
     async fn list(&self, call: Request<v1::ListAuditRequest>) -> Reply<v1::ListAuditResponse> {
         let request = message(call);
         let (api, state) = (self.clone(), self.read(request.stale).await?);
-        let page = tokio::task::spawn_blocking(move || search(&api, &state, &request)).await;
-        page.map_err(|_| Status::internal("reading the audit log panicked"))?
-            .map(Response::new)
+        let page = blocking("reading the audit log", move || {
+            search(&api, &state, &request)
+        });
+        page.await?.map(Response::new)
     }
 }
 

@@ -49,9 +49,7 @@ impl Balancers for Api {
             .map_err(|error| invalid("port", error))?;
         let to =
             u16::try_from(request.new_port).map_err(|_| invalid("new_port", PortError::Number))?;
-        let (_, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (_, key) = self.target_environment(&request).await?;
         let environment = key.clone();
         let command = Command::MoveBalancerPort(MoveBalancerPort {
             environment,

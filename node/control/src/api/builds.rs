@@ -29,10 +29,12 @@ use fleet_model::{
     status::variables,
 };
 use fleet_package::resources::{self, Resource};
-use fleet_proto::v1::{self, WaitGoal, builds_server::Builds};
+use fleet_proto::v1::{self, builds_server::Builds};
 use tonic::{Request, Response, Status};
 
-use super::{Api, Reply, instant, message, or_empty, page, receipt, reply, request_id, resolve};
+use super::{
+    Api, Reply, blocking, instant, message, or_empty, page, receipt, reply, request_id, resolve,
+};
 use crate::context::CommandOutcome;
 use crate::errors::{failed_precondition, invalid, rejected};
 
@@ -123,12 +125,8 @@ impl Builds for Api {
     async fn check(&self, call: Request<v1::CheckBuildRequest>) -> Reply<v1::CheckBuildResponse> {
         let state = self.quorum_read().await?;
         let api = self.clone();
-        let checked =
-            tokio::task::spawn_blocking(move || check::check(&api, &state, message(call)));
-        let checked = checked
-            .await
-            .map_err(|_| Status::internal("checking the build panicked"))?;
-        checked.map(Response::new)
+        let check = move || check::check(&api, &state, message(call));
+        reply(blocking("checking the build", check).await??)
     }
 
     async fn list(&self, call: Request<v1::ListBuildsRequest>) -> Reply<v1::ListBuildsResponse> {
@@ -229,10 +227,8 @@ impl Api {
     ) -> Result<InspectedSource, Status> {
         let (store, digest) = (self.blobs().clone(), digest.clone());
         let manifest = manifest.trim_start_matches("./").to_owned();
-        let inspected =
-            tokio::task::spawn_blocking(move || inspect(&store, &digest, &manifest, &added)).await;
-        let mut source =
-            inspected.map_err(|_| Status::internal("inspecting the artefact panicked"))??;
+        let inspect = move || inspect(&store, &digest, &manifest, &added);
+        let mut source = blocking("inspecting the artefact", inspect).await??;
         if !source.manifest.addresses.by_name.is_empty() {
             let base = |https| crate::urls::base("*", https, &self.config().settings);
             source.manifest.addresses.base_urls = (base(false), base(true));
@@ -250,8 +246,7 @@ impl Api {
         // `inspect` has just verified the artefact.
         let open = move || open(&store, &digest);
         let read = move || images::declared_arguments(open, &source.listing, &selection);
-        let declared = tokio::task::spawn_blocking(read).await;
-        declared.map_err(|_| Status::internal("reading the Dockerfiles panicked"))?
+        blocking("reading the Dockerfiles", read).await?
     }
 }
 
@@ -265,18 +260,12 @@ fn created(
     let Detail::Build { id, name, release } = &outcome.detail else {
         return Err(Status::internal("unexpected result of creating a build"));
     };
-    let wait = v1::WaitTarget {
-        goal: WaitGoal::BuildAvailable.into(),
-        app: key.app.to_string(),
-        release: id.to_string(),
-        since_index: receipt::index_before(outcome),
-        ..v1::WaitTarget::default()
-    };
+
     let mut receipt = v1::Receipt {
         environment: or_empty(is_named.then_some(&key.name)),
         release: name.clone(),
         release_id: or_empty(release.as_ref()),
-        wait: Some(wait),
+        wait: Some(receipt::wait_for_build(outcome, &key.app, id)),
         notices,
         ..receipt::of_app(outcome, &key.app)
     };

@@ -100,10 +100,12 @@ impl Certificates for Api {
         call: Request<v1::RemoveCertificateRequest>,
     ) -> Reply<v1::RemoveCertificateResponse> {
         let request = message(call);
-        let id = request_id(&request.request_id)?;
         let name = request.name.into();
         let command = Command::Certificate(Box::new(CertificateChange::Remove { name }));
-        let receipt = Some(receipt::new(&self.commit(&id, command).await?));
+        let receipt = Some(
+            self.commit_for_receipt(&request.request_id, command)
+                .await?,
+        );
         reply(v1::RemoveCertificateResponse { receipt })
     }
 }

@@ -177,10 +177,9 @@ impl Cluster for Api {
         call: Request<v1::SetBackupScheduleRequest>,
     ) -> Reply<v1::SetBackupScheduleResponse> {
         let request = message(call);
-        let id = request_id(&request.request_id)?;
         let schedule = request.schedule.map(backup::schedule);
         let command = Command::SetBackupSchedule { schedule };
-        self.commit(&id, command).await?;
+        self.commit_request(&request.request_id, command).await?;
         reply(v1::SetBackupScheduleResponse {})
     }
 

@@ -72,9 +72,7 @@ impl Configs for Api {
     ) -> Reply<v1::SetConfigFileResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let (_, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (_, key) = self.target_environment(&request).await?;
         let command = Command::SetConfig {
             environment: key.clone(),
             id: request.id,

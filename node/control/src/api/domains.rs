@@ -32,9 +32,7 @@ impl Domains for Api {
     async fn add(&self, call: Request<v1::AddDomainRequest>) -> Reply<v1::AddDomainResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let (before, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (before, key) = self.target_environment(&request).await?;
         let wanted = request.domain.unwrap_or_default();
         let (pattern, domain) = (pattern(&wanted.name)?, domain(&before, &key, &wanted)?);
         let checked = before.receivers_of_host(&pattern.host);
@@ -61,9 +59,8 @@ impl Domains for Api {
             .await?;
         let state = self.read_after_commit().await;
         let mut receipt = receipt::with_goal(&outcome, &key, WaitGoal::Routed);
-        for warning in notes::after_adding(&before, &state, &key, &pattern, orders_certificate) {
-            receipt::warn(&mut receipt, Some(warning));
-        }
+        let warnings = notes::after_adding(&before, &state, &key, &pattern, orders_certificate);
+        receipt::warn(&mut receipt, warnings);
         receipt::warn(
             &mut receipt,
             fleet_model::route::address::outdated(&state, &key),
@@ -87,9 +84,7 @@ impl Domains for Api {
     ) -> Reply<v1::RemoveDomainResponse> {
         let request = message(call);
         let (id, pattern) = (request_id(&request.request_id)?, pattern(&request.name)?);
-        let (_, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (_, key) = self.target_environment(&request).await?;
         let outcome = self
             .commit(
                 &id,

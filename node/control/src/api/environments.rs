@@ -28,19 +28,9 @@ use fleet_proto::v1::{
 };
 use tonic::Request;
 
-use self::change::{EnvironmentReply, Wait, impl_environment_request, respond};
-use super::{
-    Api, Reply, autoscaling, describe, message, non_empty, page, receipt, reply, request_id,
-    resolve,
-};
+use self::change::{EnvironmentReply, Wait, respond};
+use super::{Api, Reply, autoscaling, describe, message, non_empty, page, receipt, reply, resolve};
 use crate::errors::{failed_precondition, rejected};
-
-impl_environment_request! {
-    ActivateRequest, EnvironmentRequest, FlushCacheRequest, LoadRequest, SetAutoscalingDesiredRequest,
-    SetAutoscalingLimitsRequest, SetAutoscalingRequest, SetCertificateRequest, SetDrainRequest,
-    SetGuardRequest, SetRequestLimitsRequest, SetSleepAfterRequest, SetWhitelistRequest,
-    SwitchRequest, UnloadRequest,
-}
 
 impl Api {
     /// A developer can create an environment, but only an admin protects it or chooses its certificate.
@@ -71,8 +61,7 @@ impl Environments for Api {
             name: request.name.clone(),
             options: self.environment_options(&app, &request)?,
         };
-        let id = request_id(&request.request_id)?;
-        let outcome = self.commit(&id, command).await?;
+        let outcome = self.commit_request(&request.request_id, command).await?;
         let key = resolve::environment(&state, app.as_str(), &request.name)?;
         respond(receipt::of_environment(&outcome, &key))
     }

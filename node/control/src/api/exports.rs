@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status, Streaming};
 
-use super::{Api, Reply, message, reply, resolve};
+use super::{Api, Reply, blocking, message, reply, resolve};
 use crate::{
     errors::{failed_precondition, invalid_field, rejected, with_causes},
     store::{
@@ -160,8 +160,8 @@ async fn send(
         let response = v1::ExportResponse { chunk, last: false };
         chunks.blocking_send(Ok(response)).is_ok()
     });
-    tokio::task::spawn_blocking(move || write(&header, &export.import, &store, out))
-        .await
-        .map_err(|_| Status::internal("the export panicked"))?
+    let write = move || write(&header, &export.import, &store, out);
+    blocking("the export", write)
+        .await?
         .map_err(|error| failed_precondition("NO_ARTEFACT", with_causes(&error), "try again"))
 }

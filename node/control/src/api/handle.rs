@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use super::{
+    request::EnvironmentRequest,
     resolve,
     rule::{Kind, Rule},
 };
@@ -161,9 +162,9 @@ impl Api {
     /// Reads the current state and resolves the named or default environment of a mutation.
     pub(super) async fn target_environment(
         &self,
-        app: &str,
-        name: &str,
+        request: &impl EnvironmentRequest,
     ) -> Result<(State, EnvironmentKey), Status> {
+        let (_, app, name) = request.common_fields();
         let state = self.quorum_read().await?;
         let key = resolve::environment_or_default(&state, app, name)?;
         Ok((state, key))

@@ -8,7 +8,7 @@ use fleet_proto::v1::{self, keys_server::Keys};
 use fleet_ssh::PublicKey;
 use tonic::Request;
 
-use super::{Api, Reply, instant, message, receipt, reply, request_id, resolve, strings};
+use super::{Api, Reply, instant, message, receipt, reply, resolve, strings};
 use crate::{
     auth::ssh_host_key::host_key,
     errors::{invalid_field, rejected},
@@ -48,8 +48,10 @@ impl Keys for Api {
             environments: (!environments.is_empty()).then_some(environments),
             ..SshKey::default()
         });
-        let id = request_id(&request.request_id)?;
-        let mut receipt = receipt::new(&self.commit(&id, Command::Key(change)).await?);
+        let command = Command::Key(change);
+        let mut receipt = self
+            .commit_for_receipt(&request.request_id, command)
+            .await?;
         receipt::warn(&mut receipt, warning);
         reply(v1::AddKeyResponse {
             receipt: Some(receipt),
@@ -92,9 +94,11 @@ impl Keys for Api {
                 Need::CLUSTER_ADMIN
             })?;
         }
-        let change = KeyChange::Remove { name: request.name };
-        let id = request_id(&request.request_id)?;
-        let receipt = Some(receipt::new(&self.commit(&id, Command::Key(change)).await?));
+        let command = Command::Key(KeyChange::Remove { name: request.name });
+        let receipt = Some(
+            self.commit_for_receipt(&request.request_id, command)
+                .await?,
+        );
         reply(v1::RemoveKeyResponse { receipt })
     }
 

@@ -1,4 +1,4 @@
-//! The parts of the API that begin, cancel and show moves of data.
+//! The commands, receipts and descriptions of moves of data.
 
 use fleet_model::{
     Command, Detail, State, Time,
@@ -10,57 +10,11 @@ use fleet_model::{
     status::Source,
 };
 use fleet_proto::v1::{self, MovePhase, WaitGoal};
-use tonic::Status;
 
-use super::{Api, Reply, instant, receipt, reply, request_id, resolve};
+use super::{instant, receipt};
 use crate::context::{
     CommandOutcome, Context, observations::ObservationStore, status_reports::Monitor,
 };
-
-impl Api {
-    pub(super) async fn begin_move(
-        &self,
-        request: v1::MoveVolumeRequest,
-    ) -> Reply<v1::MoveVolumeResponse> {
-        let id = request_id(&request.request_id)?;
-        let (state, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
-        let to = Some(&request.to).filter(|to| !to.is_empty());
-        let command = MoveCommand::Begin {
-            environment: key.clone(),
-            name: request.name,
-            to: to.map(|to| resolve::node(&state, to)).transpose()?,
-            space: space(self.monitor(), self.observations(), &state, |volume| {
-                volume.environment == key
-            }),
-        };
-        let outcome = self.commit(&id, Command::MoveData(command)).await?;
-        let state = self.quorum_read().await?;
-        let started = ids(&outcome).first().and_then(|id| state.moves.get(id));
-        reply(v1::MoveVolumeResponse {
-            receipt: Some(receipt(&outcome, &key)),
-            started: started.map(|it| to_api(self.observations(), self.now(), &state, it)),
-        })
-    }
-
-    pub(super) async fn cancel_running_move(
-        &self,
-        request: v1::CancelMoveRequest,
-    ) -> Result<v1::CancelMoveResponse, Status> {
-        let id = request_id(&request.request_id)?;
-        let (_, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
-        let command = Command::MoveData(MoveCommand::Cancel {
-            environment: key.clone(),
-            name: request.name,
-        });
-        let outcome = self.commit(&id, command).await?;
-        let receipt = Some(receipt::of_environment(&outcome, &key));
-        Ok(v1::CancelMoveResponse { receipt })
-    }
-}
 
 /// Returns the command that moves all data off a node. It must be built on the leader.
 pub(super) fn evacuation(context: &Context, state: &State, node: NodeId) -> Command {
@@ -71,7 +25,7 @@ pub(super) fn evacuation(context: &Context, state: &State, node: NodeId) -> Comm
 }
 
 /// Returns the free space of all nodes, and the size of the volumes that may move or are moving.
-fn space(
+pub(super) fn space(
     monitor: &Monitor,
     observations: &ObservationStore,
     state: &State,
@@ -112,7 +66,7 @@ pub(super) fn wait_target(outcome: &CommandOutcome) -> v1::WaitTarget {
     }
 }
 
-fn receipt(outcome: &CommandOutcome, key: &EnvironmentKey) -> v1::Receipt {
+pub(super) fn receipt(outcome: &CommandOutcome, key: &EnvironmentKey) -> v1::Receipt {
     let unchanged = ids(outcome).is_empty();
     v1::Receipt {
         unchanged,

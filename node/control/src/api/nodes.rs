@@ -124,11 +124,12 @@ impl Nodes for Api {
     /// Sets how many frontends per minute may be moved for rebalancing.
     async fn set_moves(&self, call: Request<v1::SetMovesRequest>) -> NodeReply {
         let request = message(call);
-        let (id, per_minute) = (request_id(&request.request_id)?, request.per_minute);
-        let outcome = self
-            .commit(&id, Command::SetRebalanceRate { per_minute })
-            .await?;
-        let receipt = Some(receipt::new(&outcome));
+        let per_minute = request.per_minute;
+        let command = Command::SetRebalanceRate { per_minute };
+        let receipt = Some(
+            self.commit_for_receipt(&request.request_id, command)
+                .await?,
+        );
         reply(v1::ChangeNodeResponse { receipt })
     }
 
@@ -168,13 +169,13 @@ impl Api {
             notices,
             ..receipt::new(&outcome)
         };
-        for warning in state.kept_data_warnings(node).filter(|_| is_removal) {
-            receipt::warn(&mut receipt, Some(warning));
+        if is_removal {
+            receipt::warn(&mut receipt, state.kept_data_warnings(node));
+            let data = fleet_model::status::notes::data_of_removed_node(&state, node);
+            receipt::warn(&mut receipt, data);
+            let access = state.nodes.get(&node).map(remaining_access::of_node);
+            receipt::warn(&mut receipt, access);
         }
-        let data = fleet_model::status::notes::data_of_removed_node(&state, node);
-        receipt::warn(&mut receipt, data.filter(|_| is_removal));
-        let removed = state.nodes.get(&node).filter(|_| is_removal);
-        receipt::warn(&mut receipt, removed.map(remaining_access::of_node));
         let receipt = Some(receipt);
         reply(v1::ChangeNodeResponse { receipt })
     }

@@ -170,7 +170,7 @@ impl offsite_server::Offsite for Api {
 
 impl Api {
     async fn change_drills(&self, id: &str, command: DrillCommand) -> Reply<v1::Drills> {
-        self.commit(&request_id(id)?, OffsiteCommand::Drill(command).into())
+        self.commit_request(id, OffsiteCommand::Drill(command))
             .await?;
         let state = self.read_after_commit().await;
         reply(drills::with_data(&state, configured(&state)?))

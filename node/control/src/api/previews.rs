@@ -35,12 +35,8 @@ impl Previews for Api {
         .await?;
         let command =
             Command::Preview(app.clone(), PreviewCommand::Enable(settings.clone()).into());
-        let mut receipt = receipt::of_app(
-            &self
-                .commit(&request_id(&request.request_id)?, command)
-                .await?,
-            &app,
-        );
+        let outcome = self.commit_request(&request.request_id, command).await?;
+        let mut receipt = receipt::of_app(&outcome, &app);
         settings::add_notices(&mut receipt, &state, &app, &settings);
         respond(receipt)
     }
@@ -49,12 +45,8 @@ impl Previews for Api {
         let request = message(call);
         let (state, app) = self.target_app(&request.app).await?;
         let command = Command::Preview(app.clone(), PreviewCommand::Disable.into());
-        let mut receipt = receipt::of_app(
-            &self
-                .commit(&request_id(&request.request_id)?, command)
-                .await?,
-            &app,
-        );
+        let outcome = self.commit_request(&request.request_id, command).await?;
+        let mut receipt = receipt::of_app(&outcome, &app);
         if state.environments_of(&app).any(|it| it.preview.is_some()) {
             receipt.notices.push("the existing previews stay until they expire; to remove one now: fleet preview destroy NAME".to_owned());
         }
@@ -158,12 +150,9 @@ impl Api {
         let name = fleet_model::ids::EnvironmentName::parse(&request.environment)
             .map_err(|it| invalid(it.to_string(), "use a name such as pr-12"))?;
         let key = EnvironmentKey { app, name };
-        let outcome = self
-            .commit(
-                &request_id(&request.request_id)?,
-                Command::Preview(key.app.clone(), command(&key)?.into()),
-            )
-            .await?;
+        let id = request_id(&request.request_id)?;
+        let command = Command::Preview(key.app.clone(), command(&key)?.into());
+        let outcome = self.commit(&id, command).await?;
         respond(v1::Receipt {
             wait: goal.map(|it| receipt::wait_from(&outcome, it, &key, "")),
             ..receipt::of_environment(&outcome, &key)

@@ -19,7 +19,7 @@ use fleet_model::{
 use fleet_proto::v1::{self, ProcessStatus, processes_server::Processes};
 use tonic::{Request, Status};
 
-use super::{Api, Reply, instant, message, page, receipt, reply, request_id, resolve, resources};
+use super::{Api, Reply, instant, message, page, receipt, reply, resolve, resources};
 use crate::errors::not_found;
 
 #[tonic::async_trait]
@@ -123,12 +123,9 @@ impl Processes for Api {
 
     async fn run(&self, call: Request<v1::RunProcessRequest>) -> Reply<v1::RunProcessResponse> {
         let request = message(call);
-        let (_, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (_, key) = self.target_environment(&request).await?;
         let command = Command::Job(Box::new(job::command(&key, &request)?));
-        let id = request_id(&request.request_id)?;
-        let outcome = self.commit(&id, command).await?;
+        let outcome = self.commit_request(&request.request_id, command).await?;
         let state = self.read_after_commit().await;
         let job = match &outcome.detail {
             Detail::Placed(ids) => ids.first().and_then(|id| state.jobs.get(*id)),
@@ -153,8 +150,7 @@ impl Processes for Api {
         let process = find(&state, &request.app, &request.environment, &request.id)?;
         self.set_scope(process.environment().into());
         let command = Command::Job(Box::new(JobCommand::Stop(process.id())));
-        let id = request_id(&request.request_id)?;
-        let outcome = self.commit(&id, command).await?;
+        let outcome = self.commit_request(&request.request_id, command).await?;
         let mut receipt = receipt::of_environment(&outcome, process.environment());
         // A frontend is replaced, so users stop one to restart it.
         if let session::Process::Frontend(frontend) = process {

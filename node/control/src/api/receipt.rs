@@ -4,7 +4,8 @@
 use fleet_model::{
     Detail, State,
     app::release::Release,
-    ids::{AppName, EnvironmentKey, ReleaseId},
+    ids::{AppName, BuildId, EnvironmentKey, ReleaseId},
+    rules::sleep,
     status::{manifest_files, notes, removals::Removals, variables},
 };
 use fleet_proto::v1::{Receipt, WaitGoal, WaitTarget};
@@ -57,6 +58,17 @@ pub(super) fn of_release(
         release,
         release_id,
         ..of_environment(outcome, key)
+    }
+}
+
+/// Returns what a client waits for after a command that has created a build.
+pub(super) fn wait_for_build(outcome: &CommandOutcome, app: &AppName, id: &BuildId) -> WaitTarget {
+    WaitTarget {
+        goal: WaitGoal::BuildAvailable.into(),
+        app: app.to_string(),
+        release: id.to_string(),
+        since_index: index_before(outcome),
+        ..WaitTarget::default()
     }
 }
 
@@ -158,12 +170,7 @@ fn note_manifest(receipt: &mut Receipt, before: &State, to: &Release) {
 
 /// Warns of the services that have the minimum 0 and cannot sleep.
 pub(super) fn warn_of_sleepless(receipt: &mut Receipt, state: &State, key: &EnvironmentKey) {
-    for warning in state
-        .environments
-        .get(key)
-        .into_iter()
-        .flat_map(|it| fleet_model::rules::sleep::warnings(state, it))
-    {
-        warn(receipt, Some(warning));
+    if let Some(environment) = state.environments.get(key) {
+        warn(receipt, sleep::warnings(state, environment));
     }
 }

@@ -8,7 +8,7 @@ use fleet_model::{
 use fleet_proto::v1::{self, registries_server::Registries};
 use tonic::{Request, Status};
 
-use super::{Api, Reply, message, or_empty, receipt, reply, request_id};
+use super::{Api, Reply, message, or_empty, receipt, reply};
 use crate::{
     auth::registries,
     errors::{invalid, rejected},
@@ -27,8 +27,9 @@ impl Registries for Api {
             mirrors: mirrors.collect::<Result<_, _>>().map_err(rejected)?,
             insecure: request.insecure,
         });
-        let id = request_id(&request.request_id)?;
-        let mut receipt = receipt::new(&self.commit(&id, command).await?);
+        let mut receipt = self
+            .commit_for_receipt(&request.request_id, command)
+            .await?;
         receipt::warn(&mut receipt, warning);
         let receipt = Some(receipt);
         let state = self.read_after_commit().await;
@@ -52,8 +53,10 @@ impl Registries for Api {
         let request = message(call);
         let server = server_name(&request.server)?;
         let command = Command::RemoveRegistry { server };
-        let id = request_id(&request.request_id)?;
-        let receipt = Some(receipt::new(&self.commit(&id, command).await?));
+        let receipt = Some(
+            self.commit_for_receipt(&request.request_id, command)
+                .await?,
+        );
         reply(v1::RemoveRegistryResponse { receipt })
     }
 }

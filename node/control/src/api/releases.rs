@@ -103,9 +103,7 @@ impl Releases for Api {
     async fn promote(&self, call: Request<v1::PromoteRequest>) -> Reply<v1::PromoteResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let (state, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (state, key) = self.target_environment(&request).await?;
         let reference_text = non_empty(request.release);
         if !request.force
             && let Some(rollout) = existing_promotion(&state, &key, reference_text.as_deref())?
@@ -164,9 +162,7 @@ impl Releases for Api {
     async fn rollback(&self, call: Request<v1::RollbackRequest>) -> Reply<v1::RollbackResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let (before, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (before, key) = self.target_environment(&request).await?;
         let command = Command::Rollback {
             environment: key.clone(),
             reference: non_empty(request.release),
@@ -210,9 +206,7 @@ impl Releases for Api {
     ) -> Reply<v1::CreateFromResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let (before, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (before, key) = self.target_environment(&request).await?;
         let command = Command::CreateFrom {
             environment: key.clone(),
             build_from: request.build_from,

@@ -32,7 +32,10 @@ use fleet_proto::v1::{self, ProcessStatus, ResourceStatus, resources_server::Res
 use tonic::{Request, Status};
 
 use self::credentials::{credentials, credentials_to_api, is_write_only};
-use super::{Api, Reply, instant, message, or_empty, receipt, reply, request_id, resolve};
+use super::{
+    Api, Reply, instant, message, or_empty, receipt, reply, request::EnvironmentRequest,
+    request_id, resolve,
+};
 use crate::errors::{invalid_field, rejected};
 
 #[tonic::async_trait]
@@ -77,16 +80,10 @@ impl Resources for Api {
         call: Request<v1::RestartResourceRequest>,
     ) -> Reply<v1::RestartResourceResponse> {
         let request = message(call);
-        let id = request_id(&request.request_id)?;
-        let state = self.quorum_read().await?;
-        let key = key(&state, &request.app, &request.environment, &request.name)?;
-        let command = Command::Resource(key.clone(), ResourceCommand::Restart);
-        let outcome = self.commit(&id, command).await?;
-        let goal = v1::WaitGoal::ResourceReady;
-        let mut receipt = receipt::with_goal(&outcome, &key.environment, goal);
-        if let Some(wait) = &mut receipt.wait {
-            wait.resource = request.name;
-        }
+        let (command, goal) = (ResourceCommand::Restart, v1::WaitGoal::ResourceReady);
+        let (_, _, receipt) = self
+            .change_resource(&request, &request.name, command, Some(goal))
+            .await?;
         reply(v1::RestartResourceResponse {
             receipt: Some(receipt),
         })
@@ -97,15 +94,10 @@ impl Resources for Api {
         call: Request<v1::RotateResourceRequest>,
     ) -> Reply<v1::RotateResourceResponse> {
         let request = message(call);
-        let id = request_id(&request.request_id)?;
-        let state = self.quorum_read().await?;
-        let key = key(&state, &request.app, &request.environment, &request.name)?;
-        let command = Command::Resource(key.clone(), ResourceCommand::Rotate);
-        let outcome = self.commit(&id, command).await?;
-        let mut receipt = receipt::with_goal(&outcome, &key.environment, v1::WaitGoal::Rotated);
-        if let Some(wait) = &mut receipt.wait {
-            wait.resource = request.name;
-        }
+        let (command, goal) = (ResourceCommand::Rotate, v1::WaitGoal::Rotated);
+        let (state, key, mut receipt) = self
+            .change_resource(&request, &request.name, command, Some(goal))
+            .await?;
         let jobs = state.jobs.active_in(&key.environment).map(|job| job.name());
         let jobs = Some(Vec::from_iter(jobs).join(", ")).filter(|it| !it.is_empty());
         receipt::warn(
@@ -123,20 +115,11 @@ impl Resources for Api {
         call: Request<v1::SwitchOverRequest>,
     ) -> Reply<v1::SwitchOverResponse> {
         let request = message(call);
-        let id = request_id(&request.request_id)?;
-        let state = self.quorum_read().await?;
-        let key = key(&state, &request.app, &request.environment, &request.name)?;
-        let command = ResourceCommand::SwitchOver {
-            force: request.force,
-        };
-        let outcome = self
-            .commit(&id, Command::Resource(key.clone(), command))
+        let (force, goal) = (request.force, v1::WaitGoal::SwitchedOver);
+        let command = ResourceCommand::SwitchOver { force };
+        let (state, key, mut receipt) = self
+            .change_resource(&request, &request.name, command, Some(goal))
             .await?;
-        let mut receipt =
-            receipt::with_goal(&outcome, &key.environment, v1::WaitGoal::SwitchedOver);
-        if let Some(wait) = &mut receipt.wait {
-            wait.resource = request.name;
-        }
         receipt.notices.extend([
             format!("connections that are still open after {MAX_GRACE} are closed"),
             "a change of the primary empties unlogged tables and loses logical replication slots"
@@ -179,10 +162,8 @@ impl Resources for Api {
                 to: or_empty(item.definition().map(|it| it.software())),
             });
         }
-        let id = request_id(&request.request_id)?;
-        let outcome = self
-            .commit(&id, SnapshotCommand::Upgrade(key.clone()).into())
-            .await?;
+        let command = SnapshotCommand::Upgrade(key.clone());
+        let outcome = self.commit_request(&request.request_id, command).await?;
         let mut receipt = receipt::with_goal(&outcome, &key.environment, v1::WaitGoal::Restored);
         if let (Some(wait), Detail::Restore(restore)) = (&mut receipt.wait, &outcome.detail) {
             wait.restore = restore.0;
@@ -207,9 +188,7 @@ impl Resources for Api {
     ) -> Reply<v1::RenameResourceResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let (_, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (_, key) = self.target_environment(&request).await?;
         let command = Command::Rename(Rename {
             environment: key.clone(),
             from: SourceName::new(SourceKind::Resource, &request.name),
@@ -232,13 +211,11 @@ impl Resources for Api {
         call: Request<v1::DestroyResourceRequest>,
     ) -> Reply<v1::DestroyResourceResponse> {
         let request = message(call);
-        let id = request_id(&request.request_id)?;
-        let state = self.quorum_read().await?;
-        let key = key(&state, &request.app, &request.environment, &request.name)?;
         let force = request.force;
-        let command = Command::Resource(key.clone(), ResourceCommand::Destroy { force });
-        let outcome = self.commit(&id, command).await?;
-        let mut receipt = receipt::of_environment(&outcome, &key.environment);
+        let command = ResourceCommand::Destroy { force };
+        let (state, key, mut receipt) = self
+            .change_resource(&request, &request.name, command, None)
+            .await?;
         if let Some(release_or_job) = state.user_of_resource(&key) {
             let notice = format!("{release_or_job} uses it, so an empty instance replaces it");
             receipt.notices.push(notice);
@@ -247,6 +224,29 @@ impl Resources for Api {
         reply(v1::DestroyResourceResponse {
             receipt: Some(receipt),
         })
+    }
+}
+
+impl Api {
+    /// Returns the state before the command, the resource, and a receipt that waits for `goal`.
+    async fn change_resource(
+        &self,
+        request: &impl EnvironmentRequest,
+        name: &str,
+        command: ResourceCommand,
+        goal: Option<v1::WaitGoal>,
+    ) -> Result<(State, ResourceKey, v1::Receipt), Status> {
+        let (id, app, environment) = request.common_fields();
+        let (id, state) = (request_id(id)?, self.quorum_read().await?);
+        let key = key(&state, app, environment, name)?;
+        let command = Command::Resource(key.clone(), command);
+        let outcome = self.commit(&id, command).await?;
+        let mut receipt = receipt::of_environment(&outcome, &key.environment);
+        receipt.wait = goal.map(|goal| v1::WaitTarget {
+            resource: name.to_owned(),
+            ..receipt::wait(goal, &key.environment, "", 0, outcome.index)
+        });
+        Ok((state, key, receipt))
     }
 }
 

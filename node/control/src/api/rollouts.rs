@@ -11,17 +11,17 @@ use fleet_model::{
 use fleet_proto::v1::{self, WaitGoal, rollouts_server::Rollouts};
 use tonic::{Request, Status};
 
-use super::{Api, Reply, message, receipt, reply, request_id, resolve};
+use super::{Api, Reply, message, receipt, reply, resolve};
 use crate::errors::{invalid_field, rejected};
 
 #[tonic::async_trait]
 impl Rollouts for Api {
     async fn plan(&self, call: Request<v1::PlanRequest>) -> Reply<v1::PlanResponse> {
         let request = message(call);
-        let (state, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
-        reference::environment(&state, &key).map_err(rejected)?;
+        let state = self.quorum_read().await?;
+        let environment =
+            resolve::existing_environment(&state, &request.app, &request.environment)?;
+        let key = environment.key.clone();
         let source = Some(&request.source_environment)
             .filter(|it| !it.is_empty())
             .map(|it| resolve::environment(&state, key.app.as_str(), it))
@@ -39,19 +39,13 @@ impl Rollouts for Api {
 
     async fn rehearse(&self, call: Request<v1::RehearseRequest>) -> Reply<v1::RolloutResponse> {
         let request = message(call);
-        let (state, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (state, key) = self.target_environment(&request).await?;
         let command = PreviewCommand::Rehearse {
             source: key.name,
             reference: request.release,
         };
-        let outcome = self
-            .commit(
-                &request_id(&request.request_id)?,
-                Command::Preview(key.app.clone(), command.into()),
-            )
-            .await?;
+        let command = Command::Preview(key.app.clone(), command.into());
+        let outcome = self.commit_request(&request.request_id, command).await?;
         let Detail::Loaded { release, name } = &outcome.detail else {
             return Err(Status::internal("unexpected result of a rehearsal"));
         };
@@ -71,9 +65,7 @@ impl Rollouts for Api {
 
     async fn set_canary(&self, call: Request<v1::SetCanaryRequest>) -> Reply<v1::RolloutResponse> {
         let request = message(call);
-        let (_, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (_, key) = self.target_environment(&request).await?;
         let (step, goal) = match request.action.as_str() {
             "pause" => (CanaryStep::Pause, WaitGoal::Routed),
             "resume" => (CanaryStep::Resume, WaitGoal::Promoted),
@@ -86,12 +78,8 @@ impl Rollouts for Api {
                 ));
             }
         };
-        let outcome = self
-            .commit(
-                &request_id(&request.request_id)?,
-                Command::Canary(key.clone(), step),
-            )
-            .await?;
+        let command = Command::Canary(key.clone(), step);
+        let outcome = self.commit_request(&request.request_id, command).await?;
         reply(v1::RolloutResponse {
             receipt: Some(receipt::of_release(&outcome, &key, goal)),
         })

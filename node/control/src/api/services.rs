@@ -15,7 +15,7 @@ use fleet_model::{
 use fleet_proto::v1::{self, ServiceStatus, WaitGoal, services_server::Services};
 use tonic::Request;
 
-use super::{Api, Reply, message, non_empty, or_empty, receipt, reply, request_id, resolve};
+use super::{Api, Reply, message, non_empty, or_empty, receipt, reply, resolve};
 use crate::urls;
 
 /// The port that is shown for public services: the default HTTP port of the ingress.
@@ -56,9 +56,7 @@ impl Services for Api {
 
     async fn scale(&self, call: Request<v1::ScaleRequest>) -> Reply<v1::ServicesResponse> {
         let request = message(call);
-        let (_, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (_, key) = self.target_environment(&request).await?;
         let command = Command::Scale(Scale {
             environment: key.clone(),
             service: request.service.clone(),
@@ -84,9 +82,7 @@ impl Services for Api {
 
     async fn restart(&self, call: Request<v1::RestartRequest>) -> Reply<v1::ServicesResponse> {
         let request = message(call);
-        let (_, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (_, key) = self.target_environment(&request).await?;
         let is_for_all = request.service.is_empty();
         let command = Command::Restart {
             environment: key.clone(),
@@ -118,7 +114,7 @@ impl Api {
         command: Command,
         note: impl FnOnce(&State) -> N,
     ) -> Reply<v1::ServicesResponse> {
-        let outcome = self.commit(&request_id(id)?, command).await?;
+        let outcome = self.commit_request(id, command).await?;
         let state = self.read_after_commit().await;
         let active = state.environments.get(key).and_then(|e| e.active.as_ref());
         let mut receipt = receipt::of_environment(&outcome, key);

@@ -53,9 +53,7 @@ impl Snapshots for Api {
     ) -> Reply<v1::CreateSnapshotResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let (_, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (_, key) = self.target_environment(&request).await?;
         let filter = Filter {
             kind: kind(request.r#type)?,
             names: Vec::new(),
@@ -120,9 +118,7 @@ impl Snapshots for Api {
         call: Request<v1::RestoreSnapshotRequest>,
     ) -> Reply<v1::RestoreSnapshotResponse> {
         let request = message(call);
-        let (state, mut key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (state, mut key) = self.target_environment(&request).await?;
         let selection = selection(self, &request)?;
         if let Some(name) = selection
             .snapshot
@@ -149,7 +145,7 @@ impl Snapshots for Api {
             restores::initial_snapshot_warning(&state, &key, &selection, self.now()),
         ];
         let lost_nodes = restores::lost_node_warnings(&state, &key, &selection, self.now());
-        let warnings = warnings.into_iter().chain(lost_nodes.into_iter().map(Some));
+        let warnings = warnings.into_iter().flatten().chain(lost_nodes);
         if request.dry_run {
             let items = restores::replacing(&state, &key, &selection).map_err(rejected)?;
             let mut receipt = v1::Receipt {
@@ -157,9 +153,7 @@ impl Snapshots for Api {
                 environment: key.name.to_string(),
                 ..v1::Receipt::default()
             };
-            for warning in warnings {
-                receipt::warn(&mut receipt, warning);
-            }
+            receipt::warn(&mut receipt, warnings);
             return reply(v1::RestoreSnapshotResponse {
                 receipt: Some(receipt),
                 parts: view::items(&state, &items),
@@ -175,9 +169,7 @@ impl Snapshots for Api {
             ));
         };
         let mut receipt = receipt::of_environment(&outcome, &key);
-        for warning in warnings {
-            receipt::warn(&mut receipt, warning);
-        }
+        receipt::warn(&mut receipt, warnings);
         if replaces_data {
             super::kept::note_later(&mut receipt);
         }
@@ -202,9 +194,7 @@ impl Snapshots for Api {
     ) -> Reply<v1::CancelRestoreResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let (_, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (_, key) = self.target_environment(&request).await?;
         let command = SnapshotCommand::CancelRestore(key.clone());
         let outcome = self.commit(&id, command.into()).await?;
         let receipt = Some(receipt::of_environment(&outcome, &key));
@@ -217,9 +207,7 @@ impl Snapshots for Api {
     ) -> Reply<v1::SetSnapshotScheduleResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let (_, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (_, key) = self.target_environment(&request).await?;
         let minute = request.time.as_deref().map(|time| {
             let hint = "write the time in UTC as HH:MM, such as 13:00";
             Schedule::parse_time(time)

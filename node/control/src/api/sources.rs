@@ -21,10 +21,10 @@ use fleet_proto::v1::{
     self, builds_server::Builds, pack_source_request::Source as Requested, sources_server::Sources,
 };
 use futures::stream::{self, BoxStream, StreamExt as _};
-use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
+use tokio::{sync::Semaphore, time::timeout};
 use tonic::{Request, Status};
 
-use super::{Api, Reply, builds::added, message, non_empty, reply};
+use super::{Api, Reply, blocking, builds::added, message, non_empty, reply, resolve};
 use crate::{
     errors::{failed_precondition, invalid_field, rejected},
     sources::{self, TRANSFER_TIMEOUT, repo::Repo},
@@ -45,9 +45,8 @@ impl Sources for Api {
 
     async fn pack(&self, call: Request<v1::PackSourceRequest>) -> Reply<Self::PackStream> {
         let request = message(call);
-        let (state, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let state = self.quorum_read().await?;
+        let key = resolve::environment_or_default(&state, &request.app, &request.environment)?;
         let source = request.source.ok_or_else(|| {
             invalid_field("source", "the source is missing", "set compose or remote")
         })?;
@@ -89,13 +88,12 @@ impl Api {
             }
         };
         let (store, variables) = (self.blobs().clone(), environment.variables.clone());
-        let packed = spawn_blocking(move || {
+        let packed = blocking("packing the source", move || {
             let _turn = turn;
             pack(&store, &content, options, &variables, &added)
         });
         let (mut response, inputs) = packed
-            .await
-            .map_err(|_| Status::internal("packing the source panicked"))?
+            .await?
             .map_err(|error| failed_precondition("PACK_FAILED", format!("{error:#}"), ""))?;
         if let Some(inputs) = inputs {
             response.manifest.clone_from(&inputs.manifest);

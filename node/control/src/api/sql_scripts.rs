@@ -8,7 +8,7 @@ use fleet_model::{
 use fleet_proto::v1::{self, sql_scripts_server::SqlScripts};
 use tonic::Request;
 
-use super::{Api, Reply, message, non_empty, or_empty, receipt, reply, request_id, resolve};
+use super::{Api, Reply, message, non_empty, or_empty, receipt, reply, resolve};
 use crate::errors::{invalid, rejected};
 
 #[tonic::async_trait]
@@ -35,8 +35,7 @@ impl SqlScripts for Api {
         // entry never reaches it.
         script.check().map_err(rejected)?;
         let command = Command::SqlScript(app.clone(), SqlScriptChange::Save(script));
-        let id = request_id(&request.request_id)?;
-        let outcome = self.commit(&id, command).await?;
+        let outcome = self.commit_request(&request.request_id, command).await?;
         let mut receipt = receipt::of_app(&outcome, &app);
         receipt.notices.extend(notice.filter(|_| !outcome.repeated));
         let receipt = Some(receipt);
@@ -70,9 +69,9 @@ impl SqlScripts for Api {
         let request = message(call);
         let (_, app) = self.target_app(&request.app).await?;
         let change = SqlScriptChange::Remove { name: request.name };
-        let id = request_id(&request.request_id)?;
         let command = Command::SqlScript(app.clone(), change);
-        let receipt = Some(receipt::of_app(&self.commit(&id, command).await?, &app));
+        let outcome = self.commit_request(&request.request_id, command).await?;
+        let receipt = Some(receipt::of_app(&outcome, &app));
         reply(v1::SqlScriptResponse { receipt })
     }
 }

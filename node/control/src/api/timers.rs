@@ -31,9 +31,7 @@ impl Timers for Api {
     async fn run(&self, call: Request<v1::RunTimerRequest>) -> Reply<v1::RunTimerResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let (_, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (_, key) = self.target_environment(&request).await?;
         let command = Command::Timer(TimerCommand::Run {
             environment: key.clone(),
             name: TimerName::parse(&request.name).map_err(|error| {

@@ -91,13 +91,14 @@ impl Trust for Api {
         call: Request<v1::RevokeTokenRequest>,
     ) -> Reply<v1::RevokeTokenResponse> {
         let request = message(call);
-        let id = request_id(&request.request_id)?;
         let revoke = TrustChange::RevokeToken {
             id: request.id.into(),
         };
         let command = Command::Trust(Box::new(revoke));
-        let outcome = self.commit(&id, command).await?;
-        let receipt = Some(receipt::new(&outcome));
+        let receipt = Some(
+            self.commit_for_receipt(&request.request_id, command)
+                .await?,
+        );
         reply(v1::RevokeTokenResponse { receipt })
     }
 

@@ -15,7 +15,7 @@ use tonic::{Request, Status};
 
 use super::{
     Api, Reply, access_tokens, grants, instant, message, methods::METHODS, non_empty, or_empty,
-    receipt, reply, request_id, strings,
+    receipt, reply, strings,
 };
 use crate::{
     auth::{authority::fingerprints, tokens},
@@ -230,9 +230,7 @@ impl Api {
             grant: grant.clone(),
             token: token.map(Box::new),
         };
-        let outcome = self
-            .commit(&request_id(&request.request_id)?, change.into())
-            .await?;
+        let outcome = self.commit_request(&request.request_id, change).await?;
         let (state, mut receipt) = (self.read_after_commit().await, receipt::new(&outcome));
         let all = state.team.grants_of(&name);
         receipt::warn(

@@ -91,9 +91,7 @@ impl Variables for Api {
         call: Request<v1::SetVariablesRequest>,
     ) -> Reply<v1::ChangeVariablesResponse> {
         let request = message(call);
-        let target = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let target = self.target_environment(&request).await?;
         let mut change = VariableChange {
             set: request
                 .variables
@@ -128,9 +126,7 @@ impl Variables for Api {
         call: Request<v1::UnsetVariablesRequest>,
     ) -> Reply<v1::ChangeVariablesResponse> {
         let request = message(call);
-        let target = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let target = self.target_environment(&request).await?;
         let change = VariableChange {
             unset: names(&request.names),
             base: non_empty(request.release),
@@ -158,9 +154,7 @@ impl Variables for Api {
     ) -> Reply<v1::MaskVariablesResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let (_, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (_, key) = self.target_environment(&request).await?;
         let command = Command::SetMasked {
             environment: key.clone(),
             set: names(&request.mask),

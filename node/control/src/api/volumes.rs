@@ -4,10 +4,14 @@ use std::collections::BTreeSet;
 
 use fleet_model::{
     Command, State,
-    command::{Rename, VolumeCommand},
-    data::snapshot::{SourceKind, SourceName},
-    data::volume::size::{Growth, Limit},
-    data::volume::{Kind, Volume},
+    command::{MoveCommand, Rename, VolumeCommand},
+    data::{
+        snapshot::{SourceKind, SourceName},
+        volume::{
+            Kind, Volume,
+            size::{Growth, Limit},
+        },
+    },
     ids::{EnvironmentKey, VolumeId},
     rules::sizes,
 };
@@ -43,14 +47,43 @@ impl Volumes for Api {
         &self,
         call: Request<v1::MoveVolumeRequest>,
     ) -> Reply<v1::MoveVolumeResponse> {
-        self.begin_move(message(call)).await
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let (state, key) = self.target_environment(&request).await?;
+        let to = Some(&request.to).filter(|to| !to.is_empty());
+        let command = MoveCommand::Begin {
+            environment: key.clone(),
+            name: request.name,
+            to: to.map(|to| resolve::node(&state, to)).transpose()?,
+            space: moves::space(self.monitor(), self.observations(), &state, |volume| {
+                volume.environment == key
+            }),
+        };
+        let outcome = self.commit(&id, Command::MoveData(command)).await?;
+        let state = self.quorum_read().await?;
+        let started = moves::ids(&outcome)
+            .first()
+            .and_then(|id| state.moves.get(id));
+        reply(v1::MoveVolumeResponse {
+            receipt: Some(moves::receipt(&outcome, &key)),
+            started: started.map(|it| moves::to_api(self.observations(), self.now(), &state, it)),
+        })
     }
 
     async fn cancel_move(
         &self,
         call: Request<v1::CancelMoveRequest>,
     ) -> Reply<v1::CancelMoveResponse> {
-        reply(self.cancel_running_move(message(call)).await?)
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let (_, key) = self.target_environment(&request).await?;
+        let command = Command::MoveData(MoveCommand::Cancel {
+            environment: key.clone(),
+            name: request.name,
+        });
+        let outcome = self.commit(&id, command).await?;
+        let receipt = Some(receipt::of_environment(&outcome, &key));
+        reply(v1::CancelMoveResponse { receipt })
     }
 
     async fn rename(
@@ -59,9 +92,7 @@ impl Volumes for Api {
     ) -> Reply<v1::RenameVolumeResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let (_, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (_, key) = self.target_environment(&request).await?;
         let command = Command::Rename(Rename {
             environment: key.clone(),
             from: SourceName::new(SourceKind::Volume, &request.name),
@@ -81,9 +112,7 @@ impl Volumes for Api {
     ) -> Reply<v1::DestroyVolumeResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let (_, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (_, key) = self.target_environment(&request).await?;
         let command = Command::Volume(VolumeCommand::Destroy {
             environment: key.clone(),
             name: request.name,
@@ -102,9 +131,7 @@ impl Volumes for Api {
     ) -> Reply<v1::ResizeVolumeResponse> {
         let request = message(call);
         let id = request_id(&request.request_id)?;
-        let (state, key) = self
-            .target_environment(&request.app, &request.environment)
-            .await?;
+        let (state, key) = self.target_environment(&request).await?;
         let volume = sizes::find(&state, &key, &request.name).map_err(rejected)?;
         let volume_id = volume.id.0;
         let command = Command::Volume(VolumeCommand::Resize {

@@ -9,7 +9,7 @@ use fleet_model::{
 use fleet_proto::v1::{self, whitelists_server::Whitelists};
 use tonic::{Request, Status};
 
-use super::{Api, Reply, instant, message, receipt, reply, request_id, strings};
+use super::{Api, Reply, instant, message, receipt, reply, strings};
 use crate::errors::rejected;
 
 type WhitelistReply = Reply<v1::WhitelistResponse>;
@@ -76,14 +76,13 @@ impl Api {
     /// Commits `change` to the whitelist `name`, under the request id `id`. The receipt lets the
     /// client wait until every live ingress has applied the change.
     async fn change_whitelist(&self, id: &str, name: &str, change: AccessChange) -> WhitelistReply {
-        let id = request_id(id)?;
         let (rule, revoked) = match &change {
             AccessChange::Allow { network, .. } => (network.to_string(), None),
             AccessChange::Revoke { network, .. } => (network.to_string(), Some(*network)),
             _ => (String::new(), None),
         };
         let command = Command::Access(Box::new(change));
-        let outcome = self.commit(&id, command).await?;
+        let outcome = self.commit_request(id, command).await?;
         let state = self.read_after_commit().await;
         let whitelist = state.whitelists.get(name);
         let mut rules = whitelist.iter().flat_map(|whitelist| &whitelist.rules);

@@ -10,13 +10,13 @@ use fleet_model::{
 };
 use fleet_proto::v1;
 use futures::FutureExt as _;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::super::{Api, certificates, request_id};
 use crate::{
     certificates::dns::{Client, SECRET_PURPOSE, addresses},
     context::Context,
-    errors::{rejected, with_reason},
+    errors::{failed_precondition, rejected},
     leader::addresses::{owners, record},
 };
 
@@ -42,9 +42,7 @@ pub(super) async fn set(api: &Api, request: &v1::SetDnsRequest) -> Result<v1::Cl
         }
         return Ok(v1::ClusterDns::default());
     };
-    let refuse = |message: &str, hint: &str| {
-        with_reason(Code::FailedPrecondition, "NOT_READY", message, hint)
-    };
+
     if state.is_paused() {
         let message = "a paused cluster changes nothing in DNS";
         let paused = Rejection::new(command::Code::NotReady, message);
@@ -66,10 +64,8 @@ pub(super) async fn set(api: &Api, request: &v1::SetDnsRequest) -> Result<v1::Cl
         *standing = Standing::Stable;
     }
     if !standings.values().any(|it| *it == Standing::Stable) {
-        return Err(refuse(
-            "no working ingress has a public address",
-            SET_ADDRESSES,
-        ));
+        let message = "no working ingress has a public address";
+        return Err(failed_precondition("NOT_READY", message, SET_ADDRESSES));
     }
     let client = Client::new(&provider, &key)
         .await
@@ -154,10 +150,5 @@ async fn describe(
 
 fn failed(error: &anyhow::Error) -> Status {
     let hint = "the key must be allowed to change A and AAAA records in the zone; see docs/reference/protection.md";
-    with_reason(
-        Code::FailedPrecondition,
-        "DNS_FAILED",
-        format!("{error:#}"),
-        hint,
-    )
+    failed_precondition("DNS_FAILED", format!("{error:#}"), hint)
 }

@@ -8,10 +8,10 @@ use fleet_model::{
     status::{losses, protection},
 };
 use fleet_proto::v1;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::super::{Api, request_id};
-use crate::{context::Context, errors::with_reason, monitor::problems::with_disks};
+use crate::{context::Context, errors::failed_precondition, monitor::problems::with_disks};
 
 pub(super) async fn get(api: &Api) -> Result<v1::Protection, Status> {
     let context = api.cluster()?.clone();
@@ -39,12 +39,7 @@ pub(super) async fn set(
         let message =
             format!("high availability needs three control nodes, and the cluster has {voters}");
         let hint = "add servers with fleet node join; see docs/guides/cluster.md";
-        return Err(with_reason(
-            Code::FailedPrecondition,
-            "NOT_READY",
-            message,
-            hint,
-        ));
+        return Err(failed_precondition("NOT_READY", message, hint));
     }
     if on || state.cluster.is_protected {
         api.set_detail(&format!("on={on}"));

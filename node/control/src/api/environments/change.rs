@@ -10,28 +10,11 @@ use fleet_proto::v1::{self, WaitGoal};
 use tonic::{Request, Status};
 
 use crate::{
-    api::{Api, Reply, message, receipt, reply, request_id, resolve},
+    api::{Api, Reply, message, receipt, reply, request::EnvironmentRequest, resolve},
     context::CommandOutcome,
 };
 
 pub(super) type EnvironmentReply = Reply<v1::EnvironmentResponse>;
-
-/// A request message with the fields `request_id`, `app` and `environment`.
-pub(super) trait EnvironmentRequest: prost::Message {
-    /// Returns the request id, the app and the environment.
-    fn common_fields(&self) -> (&str, &str, &str);
-}
-
-macro_rules! impl_environment_request {
-    ($($message:ident,)*) => {$(
-        impl change::EnvironmentRequest for v1::$message {
-            fn common_fields(&self) -> (&str, &str, &str) {
-                (&self.request_id, &self.app, &self.environment)
-            }
-        }
-    )*};
-}
-pub(super) use impl_environment_request;
 
 /// What a client can wait for after a change.
 pub(super) enum Wait {
@@ -89,8 +72,7 @@ impl Change<'_> {
     }
 
     pub(super) async fn submit(&self, command: Command) -> Result<CommandOutcome, Status> {
-        let id = request_id(&self.request_id)?;
-        self.api.commit(&id, command).await
+        self.api.commit_request(&self.request_id, command).await
     }
 
     pub(super) fn receipt(&self, outcome: &CommandOutcome, wait: Wait) -> v1::Receipt {

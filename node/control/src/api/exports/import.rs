@@ -13,7 +13,7 @@ use fleet_model::{
     ids::{AppName, EnvironmentName},
     team::Scope,
 };
-use fleet_proto::v1::{self, ExportKind, WaitGoal, import_request::Part};
+use fleet_proto::v1::{self, ExportKind, import_request::Part};
 use futures::StreamExt as _;
 use tokio_util::io::StreamReader;
 use tokio_util::io::SyncIoBridge;
@@ -65,13 +65,7 @@ pub(super) async fn run(
         environment: environment.map_or(DEFAULT_ENVIRONMENT.to_owned(), |it| it.to_string()),
         release: name.clone(),
         release_id: or_empty(release.as_ref()),
-        wait: Some(v1::WaitTarget {
-            goal: WaitGoal::BuildAvailable.into(),
-            app: app.to_string(),
-            release: id.to_string(),
-            since_index: receipt::index_before(&outcome),
-            ..v1::WaitTarget::default()
-        }),
+        wait: Some(receipt::wait_for_build(&outcome, &app, id)),
         ..receipt::of_app(&outcome, &app)
     };
     let omitted = (!header.omitted.is_empty())
@@ -145,8 +139,7 @@ fn try_on(mut state: State, api: &Api, command: &Command) -> Result<(), Status> 
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Status> {
-    let result = tokio::task::spawn_blocking(work).await;
-    let result = result.map_err(|_| Status::internal("the import panicked"))?;
+    let result = crate::api::blocking("the import", work).await?;
     result.map_err(|error| {
         let (code, reason, remedy) = match &error {
             Error::Newer { .. } => (Code::FailedPrecondition, "NEWER_EXPORT", "upgrade it first"),

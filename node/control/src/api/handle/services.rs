@@ -19,14 +19,14 @@ use tonic::Status;
 
 use super::Api;
 use crate::{
+    api::blocking,
     blobs::copies,
     context::{forward, observations::ObservationStore, status_reports::Monitor, tunnels::Workers},
     monitor,
     sessions::builds::log::Reader,
     sources::{remote, repo::Repo},
     store::history::{self, History},
-    workers::exec,
-    workers::{tool, volumes},
+    workers::{exec, tool, volumes},
 };
 
 impl Api {
@@ -53,12 +53,11 @@ impl Api {
             disks: self.monitor().disks(&state),
             ..Default::default()
         };
-        let task = tokio::task::spawn_blocking(move || {
+        let task = blocking("the dry run", move || {
             let _turn = turn;
             run(state, &observed)
         });
-        task.await
-            .map_err(|_| Status::internal("the dry run panicked"))?
+        task.await?
     }
 
     pub(in crate::api) async fn wake(&self, request: &exec::Request) -> Result<(), Status> {

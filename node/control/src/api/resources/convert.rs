@@ -6,7 +6,7 @@ use fleet_model::{
 use fleet_proto::v1;
 use tonic::Status;
 
-use super::{Api, key, receipt, rejected, request_id};
+use super::{Api, key, receipt, rejected};
 use crate::api::kept;
 
 const NOT_COPIED: &str = "changes by ALTER SYSTEM or in postgresql.conf and pg_hba.conf, mounted files \
@@ -26,10 +26,8 @@ pub(super) async fn run(
             effects: effects(&state, &key)?,
         });
     }
-    let id = request_id(&request.request_id)?;
-    let outcome = api
-        .commit(&id, SnapshotCommand::Convert(key.clone()).into())
-        .await?;
+    let command = SnapshotCommand::Convert(key.clone());
+    let outcome = api.commit_request(&request.request_id, command).await?;
     let mut receipt = receipt::with_goal(&outcome, &key.environment, v1::WaitGoal::Restored);
     if let (Some(wait), Detail::Restore(restore)) = (&mut receipt.wait, &outcome.detail) {
         wait.restore = restore.0;

@@ -85,13 +85,11 @@ impl Configs for Api {
 }
 
 fn active_manifest<'a>(state: &'a State, environment: &'a Environment) -> Option<&'a Manifest> {
-    let mut loaded = state.loaded_in(&environment.key);
-    let (_, active) = loaded.find(|(key, _)| environment.active.as_ref() == Some(&key.release))?;
-    Some(&active.manifest)
+    Some(&resolve::active(state, environment)?.manifest)
 }
 
 fn manifest_without_write_only(state: &State, environment: &Environment) -> Option<Manifest> {
-    let active = state.loaded.get(&resolve::active_key(environment)?)?;
+    let active = resolve::active(state, environment)?;
     let variables = write_only::hide(environment, &active.variables);
     let manifest = &state.builds.get(&active.build)?.manifest;
     // Only the configs, because a placeholder can be invalid in another key.

@@ -15,7 +15,7 @@ use fleet_proto::v1::{
     self, EnvironmentStatus, PreviousReleaseState, RolloutPhase, RolloutStrategy,
 };
 
-use super::{autoscaling, instant, or_empty, resolve::active_key};
+use super::{autoscaling, instant, or_empty, resolve};
 use crate::api::Api;
 
 /// Returns a row of `env list`.
@@ -217,13 +217,10 @@ fn service(
 }
 
 fn endpoints(state: &State, environment: &Environment, ssh_port: Option<u16>) -> Vec<v1::Endpoint> {
-    let Some(key) = active_key(environment) else {
+    if environment.active.is_none() {
         return Vec::new();
-    };
-    let services = state
-        .loaded
-        .get(&key)
-        .map(|loaded| &loaded.manifest.services);
+    }
+    let services = resolve::active(state, environment).map(|loaded| &loaded.manifest.services);
     let has_key = state
         .ssh_keys
         .values()

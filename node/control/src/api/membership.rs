@@ -20,14 +20,14 @@ use fleet_model::{
     plan::shutdowns,
 };
 use fleet_proto::internal::{
-    LeaveRequest, LeaveResponse, MemberAddresses, RegisterRequest, RegisterResponse,
+    LeaveRequest, LeaveResponse, MemberAddresses, NodeRole, RegisterRequest, RegisterResponse,
     RenewExpiredRequest, RenewExpiredResponse, RenewRequest, RenewResponse, ShutdownRequest,
     ShutdownResponse, TrustRequest, TrustResponse, membership_server::Membership,
 };
 use fleet_trust::{Caller, Fingerprint, NODE_CERTIFICATE_LIFETIME, Peer, Proof, PublicKey};
 use tonic::{Request, Response, Status};
 
-use super::{Reply, message, nodes::role, reply, request_id};
+use super::{Reply, message, reply, request_id};
 use crate::{
     auth::access_control::{calling_node, not_a_member, wrong_node_id},
     auth::authority::{digest, fingerprints, key_digest, sign, to_model_time},
@@ -310,4 +310,13 @@ impl Service {
 fn secrets(context: &Context) -> (String, String) {
     let token = read_operator_token(&context.node.paths());
     (context.cluster_key().reveal(), token.unwrap_or_default())
+}
+
+fn role(role: NodeRole) -> Option<Role> {
+    match role {
+        NodeRole::Unspecified => None,
+        NodeRole::Control => Some(Role::Control),
+        NodeRole::Worker => Some(Role::Worker),
+        NodeRole::Ingress => Some(Role::Ingress),
+    }
 }

@@ -373,11 +373,7 @@ fn vote(vote: Vote, undo: bool) -> NodeChange {
     NodeChange::Vote(if undo { Vote::Automatic } else { vote })
 }
 
-pub(super) fn role(role: NodeRole) -> Option<Role> {
-    Role::ALL.into_iter().find(|known| role_of(*known) == role)
-}
-
-fn role_of(role: Role) -> NodeRole {
+pub(super) fn role_of(role: Role) -> NodeRole {
     match role {
         Role::Control => NodeRole::Control,
         Role::Worker => NodeRole::Worker,

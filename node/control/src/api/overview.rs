@@ -140,7 +140,7 @@ impl Api {
         let traffic = overview::traffic(signals, visits, key, self.now());
         let rate = |count: u64| count as f64 * 1000.0 / RATE_WINDOW.0 as f64;
         let rollout = state.rollouts.get(key);
-        let loaded = resolve::active_key(environment).and_then(|key| state.loaded.get(&key));
+        let loaded = resolve::active(state, environment);
         let main = loaded.and_then(|it| overview::linked_service(&it.manifest));
         let url = main.and_then(|(name, it)| {
             urls::service(state, environment, name, it, &self.config().settings)

@@ -2,7 +2,7 @@
 
 use fleet_model::{
     Rejection, State,
-    app::environment::Environment,
+    app::environment::{Environment, Loaded},
     command::Code,
     ids::{AppName, EnvironmentKey, EnvironmentName, LoadedKey, NodeId},
     rules::reference,
@@ -129,9 +129,9 @@ pub(super) fn existing_environment<'a>(
     reference::environment(state, &key).map_err(rejected)
 }
 
-/// Returns the key of the environment's active release, if it has one.
-pub(super) fn active_key(environment: &Environment) -> Option<LoadedKey> {
-    Some(LoadedKey {
+/// Returns the environment's active release, if it has one.
+pub(super) fn active<'a>(state: &'a State, environment: &Environment) -> Option<&'a Loaded> {
+    state.loaded.get(&LoadedKey {
         release: environment.active.clone()?,
         environment: environment.key.clone(),
     })

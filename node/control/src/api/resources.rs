@@ -374,8 +374,7 @@ struct External<'a> {
 }
 
 fn active_release<'a>(state: &'a State, key: &EnvironmentKey) -> Option<&'a Loaded> {
-    let active = resolve::active_key(state.environments.get(key)?)?;
-    state.loaded.get(&active)
+    resolve::active(state, state.environments.get(key)?)
 }
 
 fn externals<'a>(

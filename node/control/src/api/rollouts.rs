@@ -5,7 +5,7 @@ mod plan;
 use fleet_model::{
     Command, Detail,
     command::{CanaryStep, PreviewCommand},
-    rules::{permission::Need, reference},
+    rules::permission::Need,
     team::Role,
 };
 use fleet_proto::v1::{self, WaitGoal, rollouts_server::Rollouts};

@@ -11,13 +11,13 @@ use fleet_model::{
     rules::permission::Need,
     time::Millis,
 };
-use fleet_proto::v1::{self, trust_server::Trust};
+use fleet_proto::v1::{self, NodeRole, trust_server::Trust};
 use fleet_trust::{CertificateDer, Fingerprint, JoinToken, certificates_to_pem};
 use tonic::Request;
 
 use super::{
     Api, Reply, instant, message,
-    nodes::{role, roles_to_api},
+    nodes::{role_of, roles_to_api},
     receipt, reply, request_id,
 };
 use crate::{
@@ -145,4 +145,8 @@ fn to_api(id: &str, token: &Token) -> v1::JoinToken {
         expires: Some(instant(token.expires)),
         made: Some(instant(token.created)),
     }
+}
+
+fn role(role: NodeRole) -> Option<Role> {
+    Role::ALL.into_iter().find(|known| role_of(*known) == role)
 }

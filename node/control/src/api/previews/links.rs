@@ -64,8 +64,8 @@ pub(super) fn share(
             "",
         ));
     }
-    let main = resolve::active_key(environment)
-        .and_then(|key| linked_service(&state.loaded.get(&key)?.manifest));
+    let main =
+        resolve::active(state, environment).and_then(|loaded| linked_service(&loaded.manifest));
     let url = main
         .and_then(|(name, it)| urls::service(state, environment, name, it, &api.config().settings));
     let url = url.ok_or_else(|| {

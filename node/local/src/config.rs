@@ -14,13 +14,12 @@ mod flags;
 mod identity;
 mod ingress_timeouts;
 mod location;
-mod packages;
 mod peers;
 mod range;
 mod roles;
 mod settings;
 
-pub use self::containers::{Containers, ContainersError};
+pub use self::containers::Containers;
 pub use access_log::{AccessLogMode, AccessLogModeError};
 pub use endpoint::{Endpoint, EndpointError};
 pub use error::SettingsError;

@@ -144,7 +144,7 @@ pub async fn stop_processes(
 
 fn container_settings(settings: &config::Settings, fleetd: PathBuf) -> ContainerSettings {
     ContainerSettings {
-        ids: settings.containers.ids().first()..settings.containers.ids().last() + 1,
+        ids: settings.containers.ids.first()..settings.containers.ids.last() + 1,
         network: fleet_container::network::Settings {
             range: settings
                 .containers
@@ -154,7 +154,7 @@ fn container_settings(settings: &config::Settings, fleetd: PathBuf) -> Container
         },
         fleetd,
         allow_privileged: settings.containers.allow_privileged,
-        cdi_dirs: settings.containers.cdi_dirs(),
+        cdi_dirs: settings.containers.cdi_dirs.clone(),
     }
 }
 

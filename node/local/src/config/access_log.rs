@@ -1,6 +1,5 @@
 //! The setting `access_log`: which requests are logged.
 
-use std::fmt;
 use std::num::NonZeroU32;
 use std::str::FromStr;
 
@@ -30,16 +29,6 @@ impl FromStr for AccessLogMode {
                 let invalid = || AccessLogModeError(text.to_owned());
                 n.map(Self::OneIn).ok_or_else(invalid)
             }
-        }
-    }
-}
-
-impl fmt::Display for AccessLogMode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Off => f.write_str("off"),
-            Self::All => f.write_str("all"),
-            Self::OneIn(n) => write!(f, "1/{n}"),
         }
     }
 }

@@ -2,9 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::{
-    AccessLogModeError, ContainersError, EndpointError, NetworkError, RangeError, RolesError,
-};
+use super::{AccessLogModeError, EndpointError, NetworkError, RangeError, RolesError};
 
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
@@ -18,6 +16,9 @@ pub enum SettingsError {
         path: PathBuf,
         source: Box<toml::de::Error>,
     },
+    /// A path is not UTF-8, so it cannot be passed on to the other processes.
+    #[error("a flag is not valid")]
+    Flags(#[source] anyhow::Error),
     #[error("{path:?} cannot be a data directory")]
     DataDir {
         path: PathBuf,
@@ -68,8 +69,13 @@ pub enum SettingsError {
         "resource_packages has {0:?}; it takes postgres, postgis, mariadb, redis, valkey and memcached, or off"
     )]
     ResourcePackages(String),
-    #[error(transparent)]
-    Containers(#[from] ContainersError),
+    #[error(
+        "container_ids {0:?} must be FIRST-LAST with at least 65536 ids, start at a multiple of \
+         65536 above 0, and end below 2147483648"
+    )]
+    ContainerIds(String),
+    #[error("container_network {0:?} must be an IPv4 network of size /8 to /24")]
+    ContainerNetwork(String),
     #[error("label {0:?} is not of the form key=value")]
     Label(String),
     #[error(

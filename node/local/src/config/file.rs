@@ -3,9 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+
+use super::{Flags, SettingsError};
 
 /// The values as written; docs/reference/settings.md describes each. Timeouts and delays are in
 /// seconds unless their name ends in `_ms`. `Settings::resolve` validates them.
@@ -60,4 +62,36 @@ pub(super) struct RaftFile {
     pub heartbeat_ms: Option<u64>,
     pub election_min_ms: Option<u64>,
     pub election_max_ms: Option<u64>,
+}
+
+impl File {
+    /// Reads the file that `flags` name, if any, and overrides its keys with the flags that are set.
+    pub(super) fn with_flags(flags: &Flags) -> Result<Self, SettingsError> {
+        let file = flags.config.as_deref().map(Self::read).transpose()?;
+        let merged = file.unwrap_or_default().overridden_by(flags);
+        let mut merged = merged.map_err(SettingsError::Flags)?;
+        for label in &flags.labels {
+            let pair = label.split_once('=').filter(|(key, _)| !key.is_empty());
+            let (key, value) = pair.ok_or_else(|| SettingsError::Label(label.clone()))?;
+            merged.labels.insert(key.to_owned(), value.to_owned());
+        }
+        Ok(merged)
+    }
+
+    fn read(path: &Path) -> Result<Self, SettingsError> {
+        let text = std::fs::read_to_string(path).map_err(|source| SettingsError::Read {
+            path: path.to_owned(),
+            source,
+        })?;
+        toml::from_str(&text).map_err(|source| SettingsError::Parse {
+            path: path.to_owned(),
+            source: Box::new(source),
+        })
+    }
+
+    fn overridden_by(self, flags: &Flags) -> anyhow::Result<Self> {
+        let mut keys = toml::Table::try_from(self)?;
+        keys.extend(toml::Table::try_from(flags)?);
+        Ok(keys.try_into()?)
+    }
 }

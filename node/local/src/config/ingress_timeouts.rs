@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use super::SettingsError;
 use super::file::File;
-use super::{Flags, SettingsError};
 
 /// The configured values, in seconds. `None` selects the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IngressTimeouts {
-    pub(super) client_idle: Option<u32>,
-    pub(super) proxy_idle: Option<u32>,
-    pub(super) stop_delay: Option<u32>,
+    client_idle: Option<u32>,
+    proxy_idle: Option<u32>,
+    stop_delay: Option<u32>,
 }
 
 /// The same as the default of nginx's `keepalive_timeout`.
@@ -25,20 +25,22 @@ const STOP_DELAY: u32 = 10;
 const MAX_STOP_DELAY: u32 = 25;
 
 impl IngressTimeouts {
-    pub(super) fn resolve(flags: &Flags, file: &File) -> Result<Self, SettingsError> {
+    pub(super) fn resolve(file: &File) -> Result<Self, SettingsError> {
         let within = |setting, value: Option<u32>, min, max| match value {
             Some(seconds) if !(min..=max).contains(&seconds) => {
                 Err(SettingsError::Seconds { setting, min, max })
             }
             value => Ok(value),
         };
-        let client = flags.client_idle_timeout.or(file.client_idle_timeout);
-        let proxy = flags.proxy_idle_timeout.or(file.proxy_idle_timeout);
-        let delay = flags.ingress_stop_delay.or(file.ingress_stop_delay);
         Ok(Self {
-            client_idle: within("client_idle_timeout", client, 1, MAX_IDLE)?,
-            proxy_idle: within("proxy_idle_timeout", proxy, 1, MAX_IDLE)?,
-            stop_delay: within("ingress_stop_delay", delay, 0, MAX_STOP_DELAY)?,
+            client_idle: within("client_idle_timeout", file.client_idle_timeout, 1, MAX_IDLE)?,
+            proxy_idle: within("proxy_idle_timeout", file.proxy_idle_timeout, 1, MAX_IDLE)?,
+            stop_delay: within(
+                "ingress_stop_delay",
+                file.ingress_stop_delay,
+                0,
+                MAX_STOP_DELAY,
+            )?,
         })
     }
 

@@ -12,7 +12,7 @@ use fleet_model::data::resource::engine::Engine;
 use super::file::{File, RaftFile};
 use super::{
     AccessLogMode, Containers, Endpoint, Flags, IngressTimeouts, Network, Paths, Range, Roles,
-    SettingsError, packages,
+    SettingsError,
 };
 
 /// The resolved settings of a node.
@@ -68,6 +68,8 @@ pub struct Settings {
     pub raft: RaftTimers,
     /// A one-node cluster that initialises itself.
     pub dev: bool,
+    /// The values as written, with the defaults filled in. See [`Self::to_toml`].
+    written: File,
 }
 
 /// The timers that determine how fast a dead leader is detected. The defaults elect a new leader
@@ -79,7 +81,7 @@ pub struct RaftTimers {
     pub election_max: Duration,
 }
 
-/// The value that disables a listener.
+/// The value that disables a listener or a feature.
 const OFF: &str = "off";
 
 /// Default range of frontend ports: below the ephemeral range of Linux (32768-60999), so that
@@ -103,64 +105,18 @@ impl Default for RaftTimers {
 impl Settings {
     /// Reads the file that `flags` name, if any, and resolves every setting.
     pub fn load(flags: &Flags) -> Result<Self, SettingsError> {
-        let file = match &flags.config {
-            Some(path) => read(path)?,
-            None => File::default(),
-        };
-        Self::resolve(flags, file)
+        Self::resolve(File::with_flags(flags)?)
     }
 
     /// Returns the settings as a file, for the processes that the main `fleetd` process starts.
     pub fn to_toml(&self) -> String {
         let file = File {
+            // These processes have another working directory and environment.
             data_dir: Some(self.data_dir.clone()),
+            // The identity of the node overrides these two.
             name: Some(self.name.clone()),
-            api_listen: Some(self.api_listen.to_string()),
-            advertise: Some(self.advertise.to_string()),
-            http_listen: Some(self.http_listen.to_string()),
-            ipv6: self.ipv6,
-            public_addresses: (self.configured_public_addresses.as_ref())
-                .map(|all| all.iter().map(ToString::to_string).collect()),
-            proxy_protocol_from: Some(network_strings(&self.proxy_protocol_from)),
-            trusted_proxies: Some(network_strings(&self.trusted_proxies)),
-            connections_per_address: self.connections_per_address.map(NonZeroU32::get),
-            handshakes_per_address: self.handshakes_per_address.map(NonZeroU32::get),
-            cache_memory: self.cache_memory,
-            client_idle_timeout: self.ingress_timeouts.client_idle,
-            proxy_idle_timeout: self.ingress_timeouts.proxy_idle,
-            ingress_stop_delay: self.ingress_timeouts.stop_delay,
-            https_listen: Some(
-                self.https_listen
-                    .map_or_else(|| OFF.to_owned(), |address| address.to_string()),
-            ),
-            https_port: self.https_port,
-            ssh_listen: Some(
-                self.ssh_listen
-                    .map_or_else(|| OFF.to_owned(), |address| address.to_string()),
-            ),
-            dns_listen: self.dns_listen.map(|address| address.to_string()),
-            metrics_listen: self.metrics_listen.map(|address| address.to_string()),
-            access_log: Some(self.access_log.to_string()),
-            access_log_file: Some(self.access_log_file.clone()),
-            domain: Some(self.domain.clone()),
-            cluster_name: Some(self.cluster_name.clone()),
             roles: Some(self.roles.names()),
-            resource_packages: packages::format(&self.resource_packages),
-            frontend_ports: Some(self.frontend_ports.to_string()),
-            gateway_port: self.gateway_port,
-            frontend_uids: Some(self.frontend_uids.to_string()),
-            container_ids: self.containers.configured_ids.map(|ids| ids.to_string()),
-            container_network: self.containers.network.map(|network| network.to_string()),
-            allow_privileged: self.containers.allow_privileged.then_some(true),
-            allow_link_local: self.containers.allow_link_local.then_some(true),
-            cdi_dirs: self.containers.configured_cdi_dirs.clone(),
-            dev: Some(self.dev),
-            labels: self.labels.clone(),
-            raft: RaftFile {
-                heartbeat_ms: Some(millis(self.raft.heartbeat)),
-                election_min_ms: Some(millis(self.raft.election_min)),
-                election_max_ms: Some(millis(self.raft.election_max)),
-            },
+            ..self.written.clone()
         };
         // Serialising strings, numbers and maps cannot fail.
         toml::to_string(&file).unwrap_or_default()
@@ -201,107 +157,72 @@ impl Settings {
         self.gateway_port.map(NonZeroU16::get).or(default)
     }
 
-    fn resolve(flags: &Flags, file: File) -> Result<Self, SettingsError> {
-        let ingress_timeouts = IngressTimeouts::resolve(flags, &file)?;
-        let containers = Containers::resolve(flags, &file)?;
-        let dev = flags.dev || file.dev.unwrap_or_default();
-        let text = |flag: &Option<String>, file: Option<String>, default: &str| {
-            flag.clone().or(file).unwrap_or_else(|| default.to_owned())
+    fn resolve(mut file: File) -> Result<Self, SettingsError> {
+        let ingress_timeouts = IngressTimeouts::resolve(&file)?;
+        let containers = Containers::resolve(&file)?;
+        let dev = *file.dev.get_or_insert(false);
+        let (http_default, https_default) = if dev {
+            ("127.0.0.1:8080", "127.0.0.1:8443")
+        } else {
+            ("0.0.0.0:80", "0.0.0.0:443")
         };
-        let (http_default, https_default) = match dev {
-            true => ("127.0.0.1:8080", "127.0.0.1:8443"),
-            false => ("0.0.0.0:80", "0.0.0.0:443"),
-        };
-        let api = text(&flags.api_listen, file.api_listen, "127.0.0.1:7400");
-        let http = text(&flags.http_listen, file.http_listen, http_default);
-        let https = text(&flags.https_listen, file.https_listen, https_default);
-        let api_listen = fixed_address("api_listen", &api)?;
-        let http_listen = address("http_listen", &http)?;
-        let advertise = text(&flags.advertise, file.advertise, &api_listen.to_string());
-        let listed = file.roles.map(|roles| roles.join(","));
-        let roles = match flags.roles.clone().or(listed) {
-            Some(roles) => roles.parse()?,
+        let api_listen = fixed_address("api_listen", fill(&mut file.api_listen, "127.0.0.1:7400"))?;
+        let http_listen = address("http_listen", fill(&mut file.http_listen, http_default))?;
+        let https = fill(&mut file.https_listen, https_default);
+        // SSH clients connect to the same host names as those of HTTP.
+        let ssh = fill(
+            &mut file.ssh_listen,
+            SocketAddr::new(http_listen.ip(), 2222),
+        );
+        let advertise = fill(&mut file.advertise, api_listen);
+        let roles = match file.roles.take() {
+            Some(roles) => roles.join(",").parse()?,
             None => Roles::default(),
         };
-        let metrics = text(&flags.metrics_listen, file.metrics_listen, OFF);
-        let data_dir = absolute(flags.data_dir.clone().or(file.data_dir), dev)?;
+        let data_dir = absolute(file.data_dir.take(), dev)?;
+        let default_log = Paths::new(&data_dir).access_log();
         Ok(Self {
-            name: name(text(&flags.name, file.name, &host_name()))?,
+            name: name(file.name.take().unwrap_or_else(host_name))?,
             api_listen,
             advertise: advertise.parse().map_err(SettingsError::Advertise)?,
             http_listen,
-            ipv6: flags.ipv6.or(file.ipv6),
-            configured_public_addresses: (flags.public_addresses.clone())
-                .or(file.public_addresses.map(|all| all.join(",")))
-                .map(|text| ip_addresses(&text))
+            ipv6: file.ipv6,
+            configured_public_addresses: (file.public_addresses.as_ref())
+                .map(|all| ip_addresses(&all.join(",")))
                 .transpose()?,
-            ssh_listen: ssh_address(flags.ssh_listen.clone().or(file.ssh_listen), http_listen)?,
-            proxy_protocol_from: networks(
-                "proxy_protocol_from",
-                flags.proxy_protocol_from.as_deref(),
-                file.proxy_protocol_from,
-            )?,
-            trusted_proxies: networks(
-                "trusted_proxies",
-                flags.trusted_proxies.as_deref(),
-                file.trusted_proxies,
-            )?,
-            connections_per_address: limit(
-                flags.connections_per_address,
-                file.connections_per_address,
-            ),
-            handshakes_per_address: limit(
-                flags.handshakes_per_address,
-                file.handshakes_per_address,
-            ),
-            cache_memory: flags.cache_memory.or(file.cache_memory),
+            ssh_listen: listener("ssh_listen", ssh, fixed_address)?,
+            proxy_protocol_from: networks("proxy_protocol_from", &file.proxy_protocol_from)?,
+            trusted_proxies: networks("trusted_proxies", &file.trusted_proxies)?,
+            connections_per_address: file.connections_per_address.and_then(NonZeroU32::new),
+            handshakes_per_address: file.handshakes_per_address.and_then(NonZeroU32::new),
+            cache_memory: file.cache_memory,
             ingress_timeouts,
-            https_listen: match https.as_str() {
-                OFF => None,
-                https => Some(address("https_listen", https)?),
-            },
-            https_port: flags.https_port.or(file.https_port),
-            dns_listen: match text(&flags.dns_listen, file.dns_listen, OFF).as_str() {
-                OFF => None,
-                dns => Some(address("dns_listen", dns)?),
-            },
-            metrics_listen: match metrics.as_str() {
-                OFF => None,
-                metrics => Some(metrics_address(metrics)?),
-            },
-            access_log: text(&flags.access_log, file.access_log, OFF).parse()?,
-            access_log_file: flags
-                .access_log_file
-                .clone()
-                .or(file.access_log_file)
-                .unwrap_or_else(|| Paths::new(&data_dir).access_log()),
+            https_listen: listener("https_listen", https, address)?,
+            https_port: file.https_port,
+            dns_listen: listener("dns_listen", fill(&mut file.dns_listen, OFF), address)?,
+            metrics_listen: metrics_address(fill(&mut file.metrics_listen, OFF))?,
+            access_log: fill(&mut file.access_log, OFF).parse()?,
+            access_log_file: file.access_log_file.get_or_insert(default_log).clone(),
             data_dir,
-            domain: text(&flags.domain, file.domain, "localhost"),
-            cluster_name: text(&flags.cluster_name, file.cluster_name, "fleet"),
+            domain: fill(&mut file.domain, "localhost").to_owned(),
+            cluster_name: fill(&mut file.cluster_name, "fleet").to_owned(),
             roles,
-            labels: labels(&flags.labels, file.labels)?,
-            resource_packages: packages::parse(
-                flags.resource_packages.clone().or(file.resource_packages),
-            )?,
-            frontend_ports: ports(flags.frontend_ports.clone().or(file.frontend_ports))?,
-            gateway_port: flags.gateway_port.or(file.gateway_port),
-            frontend_uids: uids(flags.frontend_uids.clone().or(file.frontend_uids))?,
+            labels: file.labels.clone(),
+            resource_packages: packages(fill(&mut file.resource_packages, OFF))?,
+            frontend_ports: ports(fill(&mut file.frontend_ports, FRONTEND_PORTS))?,
+            gateway_port: file.gateway_port,
+            frontend_uids: uids(fill(&mut file.frontend_uids, FRONTEND_UIDS))?,
             containers,
             raft: timers(&file.raft)?,
             dev,
+            written: file,
         })
     }
 }
 
-fn read(path: &Path) -> Result<File, SettingsError> {
-    let text = std::fs::read_to_string(path).map_err(|source| SettingsError::Read {
-        path: path.to_owned(),
-        source,
-    })?;
-    toml::from_str(&text).map_err(|source| SettingsError::Parse {
-        path: path.to_owned(),
-        source: Box::new(source),
-    })
+/// Gives a setting its default if it has no value, and returns the value.
+fn fill(setting: &mut Option<String>, default: impl ToString) -> &str {
+    setting.get_or_insert_with(|| default.to_string())
 }
 
 fn address(setting: &'static str, value: &str) -> Result<SocketAddr, SettingsError> {
@@ -328,27 +249,19 @@ fn fixed_address(setting: &'static str, value: &str) -> Result<SocketAddr, Setti
     }
 }
 
-fn ssh_address(
-    value: Option<String>,
-    http: SocketAddr,
+/// Returns `None` if the listener is disabled.
+fn listener(
+    setting: &'static str,
+    value: &str,
+    parse: fn(&'static str, &str) -> Result<SocketAddr, SettingsError>,
 ) -> Result<Option<SocketAddr>, SettingsError> {
-    match value.as_deref() {
-        None => Ok(Some(default_ssh(http))),
-        Some(OFF) => Ok(None),
-        Some(value) => fixed_address("ssh_listen", value).map(Some),
-    }
+    (value != OFF).then(|| parse(setting, value)).transpose()
 }
 
-/// Uses the IP address of HTTP, because SSH clients connect to the same host names.
-fn default_ssh(http: SocketAddr) -> SocketAddr {
-    SocketAddr::new(http.ip(), 2222)
-}
-
-fn metrics_address(value: &str) -> Result<SocketAddr, SettingsError> {
-    let address = address("metrics_listen", value)?;
-    match address.port() {
-        0 | u16::MAX => Err(SettingsError::MetricsPort),
-        _ => Ok(address),
+fn metrics_address(value: &str) -> Result<Option<SocketAddr>, SettingsError> {
+    match listener("metrics_listen", value, address)? {
+        Some(address) if matches!(address.port(), 0 | u16::MAX) => Err(SettingsError::MetricsPort),
+        address => Ok(address),
     }
 }
 
@@ -366,53 +279,40 @@ fn name(text: String) -> Result<String, SettingsError> {
     }
 }
 
-/// Returns `None`, which is unlimited, for 0 and for a missing value.
-fn limit(flag: Option<u32>, file: Option<u32>) -> Option<NonZeroU32> {
-    flag.or(file).and_then(NonZeroU32::new)
-}
-
-fn network_strings(networks: &[Network]) -> Vec<String> {
-    networks.iter().map(ToString::to_string).collect()
-}
-
 fn networks(
     setting: &'static str,
-    flag: Option<&str>,
-    file: Option<Vec<String>>,
+    texts: &Option<Vec<String>>,
 ) -> Result<Vec<Network>, SettingsError> {
-    let network_strings = match flag {
-        Some(flag) => flag.split(',').map(|text| text.trim().to_owned()).collect(),
-        None => file.unwrap_or_default(),
-    };
-    let non_empty = network_strings.iter().filter(|text| !text.is_empty());
+    let non_empty = texts.iter().flatten().filter(|text| !text.is_empty());
     non_empty
         .map(|text| text.parse::<Network>())
         .collect::<Result<_, _>>()
         .map_err(|source| SettingsError::Networks { setting, source })
 }
 
-fn labels(
-    flags: &[String],
-    mut labels: BTreeMap<String, String>,
-) -> Result<BTreeMap<String, String>, SettingsError> {
-    for flag in flags {
-        let pair = flag.split_once('=').filter(|(key, _)| !key.is_empty());
-        let (key, value) = pair.ok_or_else(|| SettingsError::Label(flag.clone()))?;
-        labels.insert(key.to_owned(), value.to_owned());
+/// Parses a comma-separated list of types such as `postgres,redis`, or `off`.
+fn packages(text: &str) -> Result<Vec<Engine>, SettingsError> {
+    if text == OFF {
+        return Ok(Vec::new());
     }
-    Ok(labels)
+    let engine = |name: &str| {
+        // Debian has no packages of MySQL.
+        let engine = Engine::named(name.trim()).filter(|engine| *engine != Engine::Mysql);
+        engine.ok_or_else(|| SettingsError::ResourcePackages(name.to_owned()))
+    };
+    text.split(',').map(engine).collect()
 }
 
-fn ports(text: Option<String>) -> Result<Range, SettingsError> {
-    let range = range("frontend_ports", text, FRONTEND_PORTS)?;
+fn ports(text: &str) -> Result<Range, SettingsError> {
+    let range = range("frontend_ports", text)?;
     if range.first() < 1024 || range.last() > 65_535 {
         return Err(SettingsError::PortRange);
     }
     Ok(range)
 }
 
-fn uids(text: Option<String>) -> Result<Range, SettingsError> {
-    let range = range("frontend_uids", text, FRONTEND_UIDS)?;
+fn uids(text: &str) -> Result<Range, SettingsError> {
+    let range = range("frontend_uids", text)?;
     // The highest uid (-1) is invalid, and some systems use the one below (-2) for `nobody`.
     if range.first() == 0 || range.last() > u32::MAX - 2 {
         return Err(SettingsError::UidRange);
@@ -420,17 +320,9 @@ fn uids(text: Option<String>) -> Result<Range, SettingsError> {
     Ok(range)
 }
 
-fn range(
-    setting: &'static str,
-    text: Option<String>,
-    default: Range,
-) -> Result<Range, SettingsError> {
-    match text {
-        Some(text) => text
-            .parse()
-            .map_err(|source| SettingsError::Range { setting, source }),
-        None => Ok(default),
-    }
+fn range(setting: &'static str, text: &str) -> Result<Range, SettingsError> {
+    text.parse()
+        .map_err(|source| SettingsError::Range { setting, source })
 }
 
 fn timers(file: &RaftFile) -> Result<RaftTimers, SettingsError> {
@@ -478,8 +370,4 @@ fn host_name() -> String {
         "" => "node".to_owned(),
         name => name.to_owned(),
     }
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

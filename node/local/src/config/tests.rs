@@ -46,6 +46,25 @@ fn a_flag_wins_over_the_file() {
 }
 
 #[test]
+fn flags_replace_the_lists_of_the_file_and_extend_its_labels() {
+    let arguments = [
+        "fleetd",
+        "--trusted-proxies=10.0.0.0/8, 192.0.2.7",
+        "check",
+        "--roles=worker",
+        "--label=disk=ssd",
+    ];
+    let flags = <Cli as clap::Parser>::parse_from(arguments).flags;
+    let text = "dev = true\nroles = ['control']\ntrusted_proxies = ['::1']\n[labels]\nzone = 'a'\n";
+    let settings = settings(text, flags).unwrap();
+    assert!(settings.dev);
+    assert_eq!(settings.roles.names(), ["worker"]);
+    let proxies = ["10.0.0.0/8", "192.0.2.7"].map(|text| text.parse::<Network>().unwrap());
+    assert_eq!(settings.trusted_proxies, proxies);
+    assert_eq!(Vec::from_iter(settings.labels.keys()), ["disk", "zone"]);
+}
+
+#[test]
 fn settings_round_trip_through_the_file_for_child_processes() {
     let flags = Flags {
         labels: vec!["zone=b".into(), "disk=".into()],

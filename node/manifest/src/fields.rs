@@ -44,6 +44,15 @@ impl<'a> Fields<'a> {
         self.get(name).map(|node| read(node, name)).transpose()
     }
 
+    /// Like [`Self::read`], for a collection that is empty if the key is missing.
+    pub(super) fn read_all<T: Default>(
+        &self,
+        name: &str,
+        read: impl FnOnce(&Node, &str) -> Result<T, ManifestError>,
+    ) -> Result<T, ManifestError> {
+        Ok(self.read(name, read)?.unwrap_or_default())
+    }
+
     /// Returns the items of a list, or none if the key is missing.
     pub(super) fn list(&self, name: &str) -> &'a [Node] {
         match self.get(name).map(|node| &node.value) {

@@ -64,8 +64,7 @@ pub(super) fn manifest(text: &str, root: &Node, dialect: Dialect, report: &mut R
         canary: report.ok_or_record(canary(&top)).unwrap_or_default(),
         environment: shared_variables(&top, &services, report),
         defaults: report
-            .ok_or_record(top.read("defaults", container::templates))
-            .flatten()
+            .ok_or_record(top.read_all("defaults", container::templates))
             .into_iter()
             .flatten()
             .filter_map(|(name, text)| Some((name, text?)))
@@ -91,10 +90,7 @@ fn canary(top: &Fields<'_>) -> Result<Vec<u32>, ManifestError> {
     let Some(node) = top.get("canary") else {
         return Ok(Vec::new());
     };
-    let items = match &node.value {
-        Value::List(items) => &items[..],
-        _ => std::slice::from_ref(node),
-    };
+    let items = node.one_or_many();
     let text = |item: &Node| match item.value {
         Value::Integer(number) => Ok(number.to_string()),
         _ => values::text(item, "canary"),
@@ -153,12 +149,6 @@ fn release(
     }))
 }
 
-fn declared_variables(fields: &Fields<'_>) -> Result<DeclaredVariables, ManifestError> {
-    Ok(fields
-        .read("environment", values::environment)?
-        .unwrap_or_default())
-}
-
 /// Reads `environment` and `generate` at the top.
 fn shared_variables(
     top: &Fields<'_>,
@@ -166,7 +156,7 @@ fn shared_variables(
     report: &mut Report,
 ) -> DeclaredVariables {
     let mut declared = report
-        .ok_or_record(declared_variables(top))
+        .ok_or_record(top.read_all("environment", values::environment))
         .unwrap_or_default();
     provided::generated(top, services, &mut declared, report);
     declared

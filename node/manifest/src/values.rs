@@ -315,8 +315,7 @@ pub(super) fn environment(node: &Node, name: &str) -> Result<DeclaredVariables, 
 
 pub(super) fn variable_problem(name: &str) -> Option<&'static str> {
     // Shells cannot use names such as `discovery.type`, but Java programs do.
-    let word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
-    if !name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') || !name.chars().all(word) {
+    if !crate::dotenv::is_name(name) {
         Some(
             "is not a valid variable name: use letters, digits, _, . and -, and start with a letter or _",
         )

@@ -367,9 +367,7 @@ impl Mounter<'_, '_> {
         let name = self.reader.text(fields.get("source").unwrap_or(node));
         let target = self
             .reader
-            .field(&fields, "target")
-            .unzip()
-            .0
+            .string(&fields, "target")
             .unwrap_or(name.clone());
         let target = if target.starts_with('/') {
             target

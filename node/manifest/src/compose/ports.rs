@@ -77,11 +77,7 @@ impl Ports {
 fn entry(reader: &mut Reader<'_>, node: &Node) -> Vec<Port> {
     let fields = Fields::of(node);
     let text = reader.text(fields.get("target").unwrap_or(node));
-    let protocol = reader
-        .field(&fields, "protocol")
-        .unzip()
-        .0
-        .unwrap_or("tcp".into());
+    let protocol = reader.string(&fields, "protocol").unwrap_or("tcp".into());
     let target = text.rsplit(':').next().unwrap_or_default();
     let (range, protocol) = target.split_once('/').unwrap_or((target, &protocol));
     let (first, last) = range.split_once('-').unwrap_or((range, range));

@@ -56,7 +56,7 @@ impl<'n> Project<'n> {
                 inactive.push(&*key.name);
                 continue;
             }
-            let image = reader.field(&fields, "image").unzip().0.unwrap_or_default();
+            let image = reader.string(&fields, "image").unwrap_or_default();
             let mut service = Service {
                 key,
                 node,

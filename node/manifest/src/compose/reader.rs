@@ -175,7 +175,12 @@ impl<'a> Reader<'a> {
         Some((self.text(node), node)).filter(|(text, _)| !text.is_empty())
     }
 
-    /// The same, converted with `parse`. `expected` describes a valid value.
+    /// Like [`Self::field`], without the node.
+    pub(super) fn string(&mut self, fields: &Fields<'_>, name: &str) -> Option<String> {
+        self.field(fields, name).map(|(text, _)| text)
+    }
+
+    /// Like [`Self::field`], converted with `parse`. `expected` describes a valid value.
     pub(super) fn parsed<'n, T>(
         &mut self,
         fields: &Fields<'n>,

@@ -67,15 +67,9 @@ fn image(reader: &mut Reader<'_>, project: &Project<'_>, service: &Service<'_>, 
         };
     };
     let fields = Fields::of(node);
-    let context = reader
-        .field(&fields, "context")
-        .unzip()
-        .0
-        .unwrap_or_default();
+    let context = reader.string(&fields, "context").unwrap_or_default();
     let dockerfile = reader
-        .field(&fields, "dockerfile")
-        .unzip()
-        .0
+        .string(&fields, "dockerfile")
         .unwrap_or("Dockerfile".into());
     let (path, file) = (
         reader.path(&context),
@@ -168,7 +162,7 @@ fn commands(reader: &mut Reader<'_>, service: &Service<'_>, out: &mut Section) {
 /// The names under which it is reached, its networks, and its own entries for other hosts.
 fn names(reader: &mut Reader<'_>, project: &Project<'_>, service: &Service<'_>, out: &mut Section) {
     let mut aliases = BTreeSet::from([service.key.name.clone()]);
-    aliases.extend(reader.field(&service.fields, "container_name").unzip().0);
+    aliases.extend(reader.string(&service.fields, "container_name"));
     // Services often get one host name from a common anchor.
     let hostname = service.fields.text("hostname");
     let has_it = |it: &&Service<'_>| {
@@ -320,14 +314,10 @@ pub(super) fn decide_lifetime(
         .iter()
         .filter_map(condition)
         .any(|it| it == COMPLETED);
-    let policy = reader.field(
-        &service.fields.nested("deploy").nested("restart_policy"),
-        "condition",
-    );
-    let policy = policy
-        .or_else(|| reader.field(&service.fields, "restart"))
-        .unzip()
-        .0
+    let restart_policy = service.fields.nested("deploy").nested("restart_policy");
+    let policy = reader
+        .string(&restart_policy, "condition")
+        .or_else(|| reader.string(&service.fields, "restart"))
         .unwrap_or_default();
     let scale = out.get("scale");
     let counts = [scale, &scale["count"], &scale["min"], &scale["max"]];

@@ -120,12 +120,8 @@ fn balancer(
     Ok(Balancer {
         service,
         ports: ports.ok_or_else(|| missing("ports"))?,
-        whitelist: networks(fields, "whitelist")?,
+        whitelist: fields.read_all("whitelist", values::networks)?,
     })
-}
-
-fn networks(fields: &Fields<'_>, name: &str) -> Result<Vec<String>, ManifestError> {
-    Ok(fields.read(name, values::networks)?.unwrap_or_default())
 }
 
 /// Reads a mapping from ports to targets, or a list of `PORT:TARGET`.
@@ -230,7 +226,7 @@ fn nlb_entry(service: &ServiceName, node: &Node) -> Result<(String, Balancer), M
         return Err(node
             .error("balancers do not terminate TLS; use protocol: tcp, and serve TLS in the app"));
     }
-    let mut whitelist = networks(&fields, "allow_cidr")?;
+    let mut whitelist = fields.read_all("allow_cidr", values::networks)?;
     if has_value("scheme", "internal") {
         whitelist.extend(PRIVATE_NETWORKS.map(str::to_owned));
     }

@@ -30,7 +30,7 @@ pub(super) fn read(
         working_dir: fields.text("workingDir"),
         stop_signal: fields.nested("termination").text("signal"),
         hostname: fields.read("hostname", host)?,
-        networks: BTreeSet::from_iter(fields.read("networks", values::texts)?.unwrap_or_default()),
+        networks: BTreeSet::from_iter(fields.read_all("networks", values::texts)?),
         fills_no_volumes: fields.get("fillVolumes").is_some()
             && fields.list("fillVolumes").is_empty(),
         max_processes: limits.number("nproc"),
@@ -57,7 +57,7 @@ pub(super) fn read(
         }
         options.extra_hosts.insert(key.name.clone(), address);
     }
-    for (name, value) in fields.read("variables", templates)?.into_iter().flatten() {
+    for (name, value) in fields.read_all("variables", templates)? {
         match value {
             Some(text) => drop(options.variables.insert(name, text)),
             None => drop(options.optional_variables.insert(name)),

@@ -8,12 +8,7 @@ use fleet_model::{
     manifest::{ExternalMetric, MAX_EXTERNAL_VALUE, MetricSource, Service, parse_thousandths},
 };
 
-use super::super::{
-    Dialect, ManifestError, Report,
-    fields::Fields,
-    node::{Node, Value},
-    values,
-};
+use super::super::{Dialect, ManifestError, Report, fields::Fields, node::Node, values};
 
 const MAX_QUERY_BYTES: usize = 4096;
 
@@ -121,7 +116,7 @@ pub(super) fn check_resources(
         if let (None | Some("memcached"), [node, ..]) = (kind.as_deref(), targets.list("external"))
         {
             let problem = format!("{resource} is not a Redis or SQL resource of this manifest");
-            report.ok_or_record::<()>(Err(node.error(problem)));
+            report.errors.push(node.error(problem));
         }
     }
 }
@@ -142,10 +137,7 @@ fn url(node: &Node, service: &Fields<'_>) -> Result<String, ManifestError> {
 }
 
 fn thousandths(node: &Node) -> Result<u64, ManifestError> {
-    let text = match node.value {
-        Value::Float(number) => number.to_string(),
-        _ => node.text_or_digits().unwrap_or_default(),
-    };
+    let text = node.scalar().unwrap_or_default();
     parse_thousandths(&text).filter(|n| *n > 0).ok_or_else(|| {
         let range = format!("a number from 0.001 to {MAX_EXTERNAL_VALUE}");
         node.must_be("the target", &range)

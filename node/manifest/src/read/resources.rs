@@ -140,7 +140,7 @@ fn resource(
         port: port.transpose()?.map(|port| port.number),
         path: custom("path").map(path).transpose()?,
         packages: false,
-        allow: fields.read("allow", values::callers)?.unwrap_or_default(),
+        allow: fields.read_all("allow", values::callers)?,
     };
     check_type(&name, &spec).map_err(|problem| kind.error(problem))?;
     // Sizes with variables are checked when a release supplies their values.

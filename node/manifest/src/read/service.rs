@@ -15,7 +15,7 @@ use super::{
         node::{Key, Node, Value},
         ports, values,
     },
-    checks, declared_variables, external, mounts, scale, security, unsupported,
+    checks, external, mounts, scale, security, unsupported,
 };
 
 /// Reads the service. Some errors, such as an invalid `build` or `scale`, are added to `report`,
@@ -98,15 +98,11 @@ pub(super) fn read(
             .unwrap_or(DEFAULT_TERMINATION_GRACE),
         drain: fields.seconds("drain"),
         timeout: fields.seconds("timeout"),
-        domains: fields.read("domain", values::domains)?.unwrap_or_default(),
-        whitelist: fields
-            .read("whitelist", values::networks)?
-            .unwrap_or_default(),
-        environment: declared_variables(&fields)?,
-        resources: texts(&fields, "resources")?,
-        node_selector: fields
-            .read("nodeSelectorLabels", values::labels)?
-            .unwrap_or_default(),
+        domains: fields.read_all("domain", values::domains)?,
+        whitelist: fields.read_all("whitelist", values::networks)?,
+        environment: fields.read_all("environment", values::environment)?,
+        resources: fields.read_all("resources", values::texts)?,
+        node_selector: fields.read_all("nodeSelectorLabels", values::labels)?,
         node_affinity: fields
             .list("nodeAffinityLabels")
             .iter()
@@ -115,7 +111,7 @@ pub(super) fn read(
         unsupported_keys: unsupported::keys(node),
         ports: extra_ports(&fields)?,
         links: BTreeSet::new(),
-        allow: fields.read("allow", values::callers)?.unwrap_or_default(),
+        allow: fields.read_all("allow", values::callers)?,
         port,
     })
 }
@@ -159,10 +155,6 @@ fn lifecycle(fields: &Fields<'_>) -> Result<Lifecycle, ManifestError> {
     })
 }
 
-fn texts(fields: &Fields<'_>, name: &str) -> Result<Vec<String>, ManifestError> {
-    Ok(fields.read(name, values::texts)?.unwrap_or_default())
-}
-
 /// Whether this is an agent service.
 fn agent(fields: &Fields<'_>) -> bool {
     match fields.get("agent").map(|node| &node.value) {
@@ -179,7 +171,7 @@ fn build(node: &Node) -> Result<Build, ManifestError> {
         return Ok(Build { path, ..default });
     }
     let fields = Fields::of(node);
-    let args = texts(&fields, "args")?;
+    let args = fields.read_all("args", values::texts)?;
     let path = match (fields.text("path"), fields.text("context")) {
         (Some(path), Some(context)) if path != context => {
             return Err(node.error("build has both path and context; choose one"));
@@ -195,7 +187,10 @@ fn build(node: &Node) -> Result<Build, ManifestError> {
         path,
         manifest: fields.text("manifest").unwrap_or(default.manifest),
         args: args.into_iter().map(pair).collect(),
-        secrets: texts(&fields, "secrets")?.into_iter().collect(),
+        secrets: fields
+            .read_all("secrets", values::texts)?
+            .into_iter()
+            .collect(),
         target: fields.text("target"),
         command: fields.read("command", values::run)?,
     })

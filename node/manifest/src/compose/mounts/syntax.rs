@@ -112,8 +112,8 @@ fn short<'n>(text: &str, node: &'n Node) -> Option<Mount<'n>> {
 
 fn long<'n>(reader: &mut Reader<'_>, node: &'n Node) -> Option<Mount<'n>> {
     let fields = &Fields::of(node);
-    let source = reader.field(fields, "source").unzip().0.unwrap_or_default();
-    let kind = match &*reader.field(fields, "type")?.0 {
+    let source = reader.string(fields, "source").unwrap_or_default();
+    let kind = match &*reader.string(fields, "type")? {
         "volume" => Kind::Volume {
             fill: reader.flag(&fields.nested("volume"), "nocopy") != Some(true),
         },
@@ -130,7 +130,7 @@ fn long<'n>(reader: &mut Reader<'_>, node: &'n Node) -> Option<Mount<'n>> {
         node,
         kind,
         source,
-        target: reader.field(fields, "target")?.0,
+        target: reader.string(fields, "target")?,
         read_only: reader.flag(fields, "read_only") == Some(true),
     })
 }

@@ -11,7 +11,7 @@ use super::checks::{MAX_BYTES, MAX_ENTRIES};
 use super::manifest::{self, Inputs, Manifest};
 use super::tree::{check_text_size, normalize};
 use super::{Location, Options, PackOutput, Report, pack_manifest, writer};
-use crate::error::Error;
+use crate::{error::Error, text::decode};
 
 pub(super) fn pack(path: &Path, options: &Options) -> Result<PackOutput, Error> {
     let unreadable = |error| Error::unreadable(path, &error);
@@ -89,7 +89,7 @@ impl Listing {
     fn manifest(&self, manifest_paths: &[&str]) -> Result<Option<Manifest>, Error> {
         let found = manifest_paths.iter().find_map(|name| {
             let bytes = self.manifests.get(Path::new(name))?;
-            Some(Manifest::decode(name, bytes))
+            Some(decode(name, bytes).map(|text| Manifest::new(name, text)))
         });
         found.transpose()
     }

@@ -7,7 +7,6 @@ use fleet_manifest::compose::{self, Input, NAMES, OVERLAY, PathKind, Translation
 use crate::{
     error::Error,
     options::Options,
-    text::decode,
     tree::{Tree, normalize},
     yaml,
 };
@@ -21,7 +20,7 @@ impl Files {
         let mut files = Vec::new();
         for path in &options.manifests {
             let path = path.trim_start_matches("./");
-            match read(tree, path)? {
+            match tree.read_text(path)? {
                 Some(text) if !files.is_empty() || compose::is_compose(path, &text) => {
                     files.push((path.to_owned(), text))
                 }
@@ -39,7 +38,7 @@ impl Files {
         }
         for name in NAMES {
             if files.is_empty() {
-                files.extend(read(tree, name)?.map(|text| (name.to_owned(), text)));
+                files.extend(tree.read_text(name)?.map(|text| (name.to_owned(), text)));
             }
         }
         let mut files = Self(files);
@@ -49,7 +48,7 @@ impl Files {
         if files.0.iter().all(|(path, _)| *path != overlay) {
             files
                 .0
-                .extend(read(tree, &overlay)?.map(|text| (overlay, text)));
+                .extend(tree.read_text(&overlay)?.map(|text| (overlay, text)));
         }
         Ok(Some(files))
     }
@@ -121,16 +120,12 @@ impl Files {
     }
 }
 
-fn read(tree: &impl Tree, path: &str) -> Result<Option<String>, Error> {
-    let bytes = tree.read(Path::new(path))?;
-    bytes.map(|bytes| decode(path, &bytes)).transpose()
-}
-
 struct Source<'a, T>(&'a T);
 
 impl<T: Tree> compose::Source for Source<'_, T> {
     fn read(&self, path: &str) -> Result<String, String> {
-        read(self.0, path)
+        self.0
+            .read_text(path)
             .map_err(|it| it.message)?
             .ok_or_else(|| "it is not a file".to_owned())
     }

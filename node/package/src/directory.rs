@@ -7,12 +7,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use super::checks::{MAX_ENTRIES, link_problem};
+use super::git;
 use super::gitignore::GitRules;
 use super::report::{Report, join_paths};
 use super::selection::{ListSelected, Selection};
 use super::tree::is_placeholder;
 use super::tree::{Content, Entries, Entry, Tree, check_text_size};
-use super::{Scratch, git};
 use crate::error::Error;
 
 const VERSION_CONTROL: &[&str] = &[".git", ".hg", ".svn", ".jj"];
@@ -81,15 +81,6 @@ impl Tree for DirectoryTree {
     fn top_level(&self) -> Vec<PathBuf> {
         let entries = fs::read_dir(&self.root).into_iter().flatten().flatten();
         entries.map(|entry| entry.file_name().into()).collect()
-    }
-
-    fn take_archive(&mut self) -> Option<Scratch> {
-        None
-    }
-
-    /// All entries of the archive get the Unix epoch as their modification time.
-    fn modified(&self) -> u64 {
-        0
     }
 
     fn name(&self) -> String {

@@ -70,10 +70,6 @@ pub(super) fn candidates(explicit_path: Option<&str>) -> Vec<&str> {
 }
 
 impl Manifest {
-    pub(super) fn decode(path: &str, bytes: &[u8]) -> Result<Self, Error> {
-        Ok(Self::new(path, crate::text::decode(path, bytes)?))
-    }
-
     pub(super) fn new(path: &str, text: String) -> Self {
         Self {
             path: path.to_owned(),
@@ -121,9 +117,9 @@ impl Manifest {
             return Ok(Self::new(files.path(), translation.manifest));
         }
         if let Choice::Manifest(path) = choice
-            && let Some(bytes) = tree.read(Path::new(&path))?
+            && let Some(text) = tree.read_text(&path)?
         {
-            return Self::decode(&path, &bytes);
+            return Ok(Self::new(&path, text));
         }
         let hint = nearby_manifest_hint(tree);
         let has_procfile = tree.kind(Path::new("Procfile")) == PathKind::File;
@@ -137,21 +133,18 @@ impl Manifest {
         let setup = generate()?;
         report.notes.extend(setup.findings);
         report.warnings.extend(setup.warnings);
-        let mut generated: BTreeMap<_, _> = setup
-            .files
-            .into_iter()
-            .map(|(path, text)| (PathBuf::from(path), text.into_bytes()))
-            .collect();
-        let text = generated
-            .remove(Path::new(DEFAULT_NAMES[0]))
-            .unwrap_or_default();
+        let mut files = BTreeMap::from_iter(setup.files);
+        let text = files.remove(DEFAULT_NAMES[0]).unwrap_or_default();
         let (path, header) = match has_procfile {
             true => ("Procfile", PROCFILE_HEADER),
             false => (DEFAULT_NAMES[0], GENERATED_HEADER),
         };
         Ok(Self {
-            generated,
-            ..Self::decode(path, &text)?.with_header(header)
+            generated: files
+                .into_iter()
+                .map(|(path, text)| (path.into(), text.into_bytes()))
+                .collect(),
+            ..Self::new(path, text).with_header(header)
         })
     }
 

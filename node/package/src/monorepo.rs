@@ -187,10 +187,10 @@ fn find_root(tree: &impl Tree, place: &Path, options: &mut Options) -> Option<Pa
 
 /// Whether the manifest of a tree builds or mounts something above it.
 fn leaves_source(tree: &impl Tree, options: &Options) -> bool {
-    let bytes = match choose(tree, options) {
-        Ok((Choice::Manifest(path), _)) => tree.read(Path::new(&path)).ok().flatten(),
-        Ok((Choice::Compose(files), _)) => Some(files.translate(tree, options).manifest.into()),
+    let text = match choose(tree, options) {
+        Ok((Choice::Manifest(path), _)) => tree.read_text(&path).ok().flatten(),
+        Ok((Choice::Compose(files), _)) => Some(files.translate(tree, options).manifest),
         _ => None,
     };
-    bytes.is_some_and(|it| Manifest::decode("", &it).is_ok_and(|it| it.leaves_source()))
+    text.is_some_and(|text| Manifest::new("", text).leaves_source())
 }

@@ -8,7 +8,6 @@ use fleet_manifest::compose::{NAMES, PathKind};
 use crate::{
     error::Error,
     report::Report,
-    scratch::Scratch,
     selection::{ListSelected, Selection},
     tree::{Entries, Tree, check_text_size, normalize},
 };
@@ -35,14 +34,6 @@ impl Tree for SingleFileTree<'_> {
 
     fn top_level(&self) -> Vec<PathBuf> {
         vec![NAME.into()]
-    }
-
-    fn take_archive(&mut self) -> Option<Scratch> {
-        None
-    }
-
-    fn modified(&self) -> u64 {
-        0
     }
 
     fn name(&self) -> String {

@@ -7,7 +7,7 @@ use std::io::{self, Read, Seek as _, SeekFrom};
 use std::path::{Component, Path, PathBuf};
 
 use super::Scratch;
-use crate::error::Error;
+use crate::{error::Error, text::decode};
 
 /// The size limit of a manifest, Dockerfile or ignore file.
 pub(super) const MAX_TEXT_BYTES: u64 = 1 << 20;
@@ -23,6 +23,12 @@ pub(super) trait Tree {
     /// Reads a small file, following links. `None` if there is no such file.
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, Error>;
 
+    /// Like [`Self::read`], for a file that must be text.
+    fn read_text(&self, path: &str) -> Result<Option<String>, Error> {
+        let bytes = self.read(Path::new(path))?;
+        bytes.map(|bytes| decode(path, &bytes)).transpose()
+    }
+
     /// Follows links.
     fn is_directory(&self, path: &Path) -> bool;
 
@@ -31,10 +37,14 @@ pub(super) trait Tree {
 
     /// Returns the temporary tar file from which the files of a commit were listed. `None` for a
     /// directory.
-    fn take_archive(&mut self) -> Option<Scratch>;
+    fn take_archive(&mut self) -> Option<Scratch> {
+        None
+    }
 
     /// The modification time that every entry gets in the tar, in seconds since the epoch.
-    fn modified(&self) -> u64;
+    fn modified(&self) -> u64 {
+        0
+    }
 
     /// The name of the tree in messages.
     fn name(&self) -> String;

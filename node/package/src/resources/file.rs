@@ -17,7 +17,6 @@ use crate::{
     manifest::{missing, nearby_manifest_hint},
     monorepo::Subdirectory,
     options::Options,
-    text::decode,
     tree::Tree,
     yaml,
 };
@@ -106,8 +105,7 @@ fn read(tree: &DirectoryTree, options: &Options) -> Result<(String, String, Opti
         }
         Choice::Manifest(path) => {
             let absent = || missing(&tree.name(), options, nearby_manifest_hint(tree));
-            let bytes = tree.read(Path::new(&path))?.ok_or_else(absent)?;
-            let text = decode(&path, &bytes)?;
+            let text = tree.read_text(&path)?.ok_or_else(absent)?;
             match fleet_manifest::report(&path, &text).errors.first() {
                 Some(error) => Err(invalid(format!("{path}: {error}"))),
                 None => Ok((path, text, None)),
@@ -180,10 +178,8 @@ fn add_to_overlay(
     links: &Links,
 ) -> Result<(String, String)> {
     let path = files.overlay_path().unwrap_or_default();
-    let text = match tree.read(Path::new(&path))? {
-        Some(bytes) => decode(&path, &bytes)?,
-        None => format!("{OVERLAY_HEADING}\n"),
-    };
+    let heading = || format!("{OVERLAY_HEADING}\n");
+    let text = tree.read_text(&path)?.unwrap_or_else(heading);
     let mut wanted = yaml::parse(&text);
     resource.declare(child(&mut wanted, "x-fleet"));
     let parsed = Vec::from_iter(files.0.iter().map(|it| yaml::parse(&it.1)));

@@ -15,7 +15,7 @@ use std::path::Path;
 
 use crate::cache::Cache;
 use crate::error::Error;
-use crate::{BuiltImage, Dockerfile, Job, log};
+use crate::{Dockerfile, Job, Record, log};
 use inputs::Inputs;
 use sandbox::Sandbox;
 
@@ -46,7 +46,7 @@ fn require_root() -> Result<(), String> {
     Err("building images requires root; run fleetd as root".to_owned())
 }
 
-pub(crate) fn build(job: &Job, cache: &Cache, spec: &Dockerfile) -> Result<BuiltImage, Error> {
+pub(crate) fn build(job: &Job, cache: &Cache, spec: &Dockerfile) -> Result<Record, Error> {
     require_root().map_err(Error::NoBuilder)?;
     let text = inputs::read_text(spec, &spec.file)?;
     mounts::enter_namespace()?;

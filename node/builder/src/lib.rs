@@ -22,6 +22,7 @@ pub use output::{BuiltImage, result};
 
 use cache::Cache;
 use error::{Error, WithPath as _};
+use output::Record;
 
 /// Runs the job in `job_file` and writes the build log to standard output. A build moves the
 /// calling thread to a new mount namespace.
@@ -46,7 +47,7 @@ fn read_job(file: &Path) -> io::Result<Job> {
     serde_json::from_slice(&fs::read(file)?).map_err(|_| io::Error::other("not a valid job file"))
 }
 
-fn make_image(job: &Job) -> Result<BuiltImage, Error> {
+fn make_image(job: &Job) -> Result<Record, Error> {
     let cache = Cache::open(&job.cache)?;
     match &job.source {
         Source::Registry { reference } => pull::pull(job, &cache, reference),

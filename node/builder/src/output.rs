@@ -26,12 +26,14 @@ pub struct BuiltImage {
     pub new_layers: Vec<(Digest, PathBuf)>,
 }
 
-/// The form of a successful job in the result file.
+/// A [`BuiltImage`] in the result file. It has no paths, because a build sees the output directory
+/// at another one than the reader does.
 #[derive(Serialize, Deserialize)]
-struct Record {
-    config: String,
-    pinned: Option<String>,
-    new_layers: Vec<String>,
+pub(crate) struct Record {
+    pub config: String,
+    pub pinned: Option<String>,
+    /// The names of the blobs in the output directory.
+    pub new_layers: Vec<String>,
 }
 
 /// The image or the error message of a job. `None`: the job did not finish.
@@ -55,21 +57,10 @@ pub fn result(output: &Path) -> io::Result<Option<Result<BuiltImage, String>>> {
     })))
 }
 
-pub(crate) fn write_result(
-    output: &Path,
-    outcome: &Result<BuiltImage, Error>,
-) -> Result<(), Error> {
-    let record = outcome.as_ref().map(|built| Record {
-        config: String::from_utf8_lossy(&built.config).into_owned(),
-        pinned: built.pinned.clone(),
-        new_layers: built
-            .new_layers
-            .iter()
-            .map(|(id, _)| id.to_string())
-            .collect(),
-    });
+pub(crate) fn write_result(output: &Path, outcome: &Result<Record, Error>) -> Result<(), Error> {
+    let record = outcome.as_ref().map_err(Error::to_string);
     let temporary = output.join("result.tmp");
-    let json = serde_json::to_vec(&record.map_err(Error::to_string)).with_path(&temporary)?;
+    let json = serde_json::to_vec(&record).with_path(&temporary)?;
     fs::write(&temporary, json).with_path(&temporary)?;
     fs::rename(&temporary, output.join(RESULT)).with_path(&temporary)
 }
@@ -93,12 +84,9 @@ pub(crate) fn missing_layers(job: &Job, config: &ImageConfig) -> Vec<(usize, Dig
         .collect()
 }
 
-/// Converts the tar file `source`, which may be compressed, to a verified layer blob.
-pub(crate) fn encode_layer(
-    output: &Path,
-    id: &Digest,
-    source: &Path,
-) -> Result<(Digest, PathBuf), Error> {
+/// Converts the tar file `source`, which may be compressed, to a verified layer blob, and returns
+/// the name of that.
+pub(crate) fn encode_layer(output: &Path, id: &Digest, source: &Path) -> Result<String, Error> {
     let input = File::open(source).with_path(source)?;
     write_layer(output, id, |blob| layer::encode(input, id, blob))
 }
@@ -107,7 +95,7 @@ pub(crate) fn write_layer(
     output: &Path,
     id: &Digest,
     encode: impl FnOnce(&mut dyn Write) -> Result<u64, fleet_images::Error>,
-) -> Result<(Digest, PathBuf), Error> {
+) -> Result<String, Error> {
     let path = output.join(id.as_str());
     let mut blob = BlobWriter {
         file: File::create(&path).with_path(&path)?,
@@ -115,7 +103,7 @@ pub(crate) fn write_layer(
         space_error: None,
     };
     match encode(&mut blob) {
-        Ok(_) => Ok((id.clone(), path)),
+        Ok(_) => Ok(id.to_string()),
         Err(error) => Err(blob.space_error.unwrap_or(error).into()),
     }
 }

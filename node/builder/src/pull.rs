@@ -12,12 +12,12 @@ use oci_spec::distribution::Reference;
 
 use crate::cache::{self, Cache};
 use crate::error::{Error, WithPath as _};
-use crate::{BuiltImage, Job, log, output};
+use crate::{Job, Record, log, output};
 use client::Client;
 
 const PARALLEL_DOWNLOADS: usize = 3;
 
-pub(crate) fn pull(job: &Job, cache: &Cache, image: &str) -> Result<BuiltImage, Error> {
+pub(crate) fn pull(job: &Job, cache: &Cache, image: &str) -> Result<Record, Error> {
     let entry = cache.entry("pull", image)?;
     let (documents, downloads) = (entry.join("documents"), entry.join("downloads"));
     fs::create_dir_all(&downloads).with_path(&downloads)?;
@@ -89,7 +89,7 @@ async fn pull_from(
     reference: &Reference,
     documents: &Path,
     downloads: &Path,
-) -> Result<BuiltImage, Error> {
+) -> Result<Record, Error> {
     log(format_args!("Pulling {reference} from {}", client.server()));
     let image = manifest::resolve(client, reference, Some(documents)).await?;
     let missing = output::missing_layers(job, &image.config);
@@ -114,8 +114,8 @@ async fn pull_from(
         Some(_) => reference.to_string(),
         None => format!("{reference}@sha256:{}", image.digest),
     };
-    Ok(BuiltImage {
-        config: image.raw_config,
+    Ok(Record {
+        config: String::from_utf8_lossy(&image.raw_config).into_owned(),
         pinned: Some(pinned),
         new_layers,
     })

@@ -19,7 +19,7 @@ use super::sandbox::Sandbox;
 use super::{context, mounts, process};
 use crate::cache::{self, Cache};
 use crate::error::{Error, WithPath as _};
-use crate::{BuiltImage, log, sha256};
+use crate::{Record, log, sha256};
 use resolve::Environment;
 use storage::Storage;
 
@@ -98,7 +98,7 @@ pub(super) fn build(
     sandbox: &Sandbox,
     cache: &Cache,
     version: Version,
-) -> Result<BuiltImage, Error> {
+) -> Result<Record, Error> {
     mounts::make_cgroups_read_only()?;
     inputs.add_file(registries::FILE, &registries::configuration(inputs))?;
     inputs.add_file(storage::CERTIFICATES_FILE, &certificates())?;

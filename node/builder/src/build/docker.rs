@@ -7,7 +7,7 @@ use fleet_images::archive::Archive;
 use super::inputs::{self, Inputs};
 use super::process;
 use crate::error::{Error, WithPath as _};
-use crate::{BuiltImage, cache, output, sha256};
+use crate::{Record, cache, output, sha256};
 
 /// Returns the version of the engine, or `None` if no engine runs or it cannot use BuildKit.
 pub(super) fn version() -> Option<String> {
@@ -29,7 +29,7 @@ fn needs_buildx(version: &str) -> bool {
     major >= Some(23_u32)
 }
 
-pub(super) fn build(inputs: &Inputs) -> Result<BuiltImage, Error> {
+pub(super) fn build(inputs: &Inputs) -> Result<Record, Error> {
     let job = inputs.job;
     let docker = |arguments: &[&str]| {
         let mut command = Command::new("docker");
@@ -82,14 +82,14 @@ pub(super) fn build(inputs: &Inputs) -> Result<BuiltImage, Error> {
     saved?;
 
     let archive = Archive::open(&path)?;
-    let config = archive.raw_config().to_vec();
-    let new_layers = output::missing_layers(job, &output::parse_config(&config)?)
+    let config = archive.raw_config();
+    let new_layers = output::missing_layers(job, &output::parse_config(config)?)
         .iter()
         .map(|(_, id)| output::write_layer(&job.output, id, |blob| archive.encode_layer(id, blob)))
         .collect::<Result<_, _>>()?;
     cache::remove(&path).with_path(&path)?;
-    Ok(BuiltImage {
-        config,
+    Ok(Record {
+        config: String::from_utf8_lossy(config).into_owned(),
         // Only a pulled image has a reference that is pinned to a digest.
         pinned: None,
         new_layers,

@@ -12,7 +12,7 @@ use super::storage::Storage;
 use crate::build::inputs::Inputs;
 use crate::build::process;
 use crate::error::{Error, WithPath as _};
-use crate::{BuiltImage, cache, log, output};
+use crate::{Record, cache, log, output};
 
 /// `settings` becomes the `config` object of the image.
 pub(super) fn export(
@@ -20,7 +20,7 @@ pub(super) fn export(
     storage: &Storage,
     tag: &str,
     settings: &Value,
-) -> Result<BuiltImage, Error> {
+) -> Result<Record, Error> {
     let job = inputs.job;
     let built = storage.capture(&["inspect", "--type=image", "--format={{.Config}}", tag])?;
     let built: Value = serde_json::from_str(&built).with_path(tag)?;
@@ -39,8 +39,8 @@ pub(super) fn export(
         missing.len(),
         config.layers.len()
     ));
-    let mut built = BuiltImage {
-        config: json.into_bytes(),
+    let mut built = Record {
+        config: json,
         pinned: None,
         new_layers: Vec::new(),
     };

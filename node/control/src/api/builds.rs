@@ -260,7 +260,6 @@ fn created(
     let Detail::Build { id, name, release } = &outcome.detail else {
         return Err(Status::internal("unexpected result of creating a build"));
     };
-
     let mut receipt = v1::Receipt {
         environment: or_empty(is_named.then_some(&key.name)),
         release: name.clone(),

@@ -102,10 +102,8 @@ impl Certificates for Api {
         let request = message(call);
         let name = request.name.into();
         let command = Command::Certificate(Box::new(CertificateChange::Remove { name }));
-        let receipt = Some(
-            self.commit_for_receipt(&request.request_id, command)
-                .await?,
-        );
+        let outcome = self.commit_request(&request.request_id, command).await?;
+        let receipt = Some(receipt::new(&outcome));
         reply(v1::RemoveCertificateResponse { receipt })
     }
 }

@@ -1,10 +1,9 @@
 //! The request of any method, read through its descriptor before a handler sees it.
 
 use bytes::{BufMut as _, Bytes};
-use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
-
 use http::HeaderMap;
 use http_body::Frame;
+use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use prost_reflect::{DynamicMessage, MessageDescriptor, Value};
 use tonic::{Status, body::Body};
 

@@ -95,10 +95,8 @@ impl Keys for Api {
             })?;
         }
         let command = Command::Key(KeyChange::Remove { name: request.name });
-        let receipt = Some(
-            self.commit_for_receipt(&request.request_id, command)
-                .await?,
-        );
+        let outcome = self.commit_request(&request.request_id, command).await?;
+        let receipt = Some(receipt::new(&outcome));
         reply(v1::RemoveKeyResponse { receipt })
     }
 

@@ -126,10 +126,8 @@ impl Nodes for Api {
         let request = message(call);
         let per_minute = request.per_minute;
         let command = Command::SetRebalanceRate { per_minute };
-        let receipt = Some(
-            self.commit_for_receipt(&request.request_id, command)
-                .await?,
-        );
+        let outcome = self.commit_request(&request.request_id, command).await?;
+        let receipt = Some(receipt::new(&outcome));
         reply(v1::ChangeNodeResponse { receipt })
     }
 

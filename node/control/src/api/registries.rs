@@ -53,10 +53,8 @@ impl Registries for Api {
         let request = message(call);
         let server = server_name(&request.server)?;
         let command = Command::RemoveRegistry { server };
-        let receipt = Some(
-            self.commit_for_receipt(&request.request_id, command)
-                .await?,
-        );
+        let outcome = self.commit_request(&request.request_id, command).await?;
+        let receipt = Some(receipt::new(&outcome));
         reply(v1::RemoveRegistryResponse { receipt })
     }
 }

@@ -95,10 +95,8 @@ impl Trust for Api {
             id: request.id.into(),
         };
         let command = Command::Trust(Box::new(revoke));
-        let receipt = Some(
-            self.commit_for_receipt(&request.request_id, command)
-                .await?,
-        );
+        let outcome = self.commit_request(&request.request_id, command).await?;
+        let receipt = Some(receipt::new(&outcome));
         reply(v1::RevokeTokenResponse { receipt })
     }
 

@@ -27,7 +27,6 @@ pub(crate) fn paced<T>(shortest: Duration, scan: impl FnOnce() -> T) -> (T, Dura
 /// returns the delay before the next check.
 pub(crate) async fn run_when_due(
     context: Arc<Context>,
-
     next_run_at: impl Fn(&State, Time) -> Option<Time>,
     task: impl AsyncFn(&Context, State, Time) -> Duration,
 ) {

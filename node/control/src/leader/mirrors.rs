@@ -36,7 +36,7 @@ const PREFETCH_INTERVAL: Duration = Duration::from_mins(10);
 
 type Moves = watch::Receiver<imbl::OrdMap<MoveId, Move>>;
 
-/// A task ends when its mirror is closed, or when the sources have moved.
+/// Keeps one task per mirror. It ends when the mirror is closed, or when the sources have moved.
 pub(crate) async fn run(context: &Arc<Context>) {
     let key = |it: &Mirror| {
         (

@@ -42,7 +42,6 @@ pub(super) async fn set(api: &Api, request: &v1::SetDnsRequest) -> Result<v1::Cl
         }
         return Ok(v1::ClusterDns::default());
     };
-
     if state.is_paused() {
         let message = "a paused cluster changes nothing in DNS";
         let paused = Rejection::new(command::Code::NotReady, message);

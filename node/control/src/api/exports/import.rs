@@ -15,8 +15,7 @@ use fleet_model::{
 };
 use fleet_proto::v1::{self, ExportKind, import_request::Part};
 use futures::StreamExt as _;
-use tokio_util::io::StreamReader;
-use tokio_util::io::SyncIoBridge;
+use tokio_util::io::{StreamReader, SyncIoBridge};
 use tonic::{Code, Status, Streaming};
 
 use crate::{

@@ -45,7 +45,7 @@ use std::sync::LazyLock;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 pub use audit::AuditArgs;
-pub use autoscaling::{AutoscalingVerb, Policy, Target, TargetOptions};
+pub use autoscaling::{AutoscalingVerb, Policy, TargetOptions};
 pub use balancer::BalancerVerb;
 pub use bucket::{BackupSourceArgs, BucketAccessArgs, BucketArgs};
 pub use certificate::{CertificateAdd, CertificateVerb, Challenge, DnsAccess};

@@ -3,8 +3,6 @@
 //! In the help texts, "Policy step:" and "Policy target:" mark settings that apply only to that
 //! [`Policy`]. A loaded release is one that runs frontends, whether or not it receives traffic.
 
-use std::fmt;
-
 use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
@@ -94,52 +92,23 @@ pub enum Policy {
 #[group(required = true, multiple = true)]
 pub struct TargetOptions {
     /// Percent of the requested CPU
-    #[arg(long, value_name = "PERCENT|off", value_parser = Target::parse)]
-    pub cpu: Option<Target>,
+    #[arg(long, value_name = "PERCENT|off", value_parser = target)]
+    pub cpu: Option<u32>,
     /// Percent of the requested memory
-    #[arg(long, value_name = "PERCENT|off", value_parser = Target::parse)]
-    pub memory: Option<Target>,
+    #[arg(long, value_name = "PERCENT|off", value_parser = target)]
+    pub memory: Option<u32>,
     /// Requests per second
-    #[arg(long, value_name = "N|off", value_parser = Target::parse)]
-    pub rps: Option<Target>,
+    #[arg(long, value_name = "N|off", value_parser = target)]
+    pub rps: Option<u32>,
     /// Requests in flight
-    #[arg(long, value_name = "N|off", value_parser = Target::parse)]
-    pub concurrency: Option<Target>,
+    #[arg(long, value_name = "N|off", value_parser = target)]
+    pub concurrency: Option<u32>,
 }
 
-/// A target load, or `off` to remove the target.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Target {
-    At(u32),
-    None,
-}
-
-impl Target {
-    fn parse(text: &str) -> Result<Self, String> {
-        if super::is_off(text) || text.eq_ignore_ascii_case("none") {
-            return Ok(Self::None);
-        }
-        let number = text.parse().ok().filter(|&number| number > 0);
-        number
-            .map(Self::At)
-            .ok_or_else(|| "expected a positive number, or off".to_owned())
+/// Parses a target load. The API removes a target that is 0.
+fn target(text: &str) -> Result<u32, &'static str> {
+    if text.eq_ignore_ascii_case("none") {
+        return Ok(0);
     }
-
-    /// Returns the value for the API, where 0 removes the target.
-    #[must_use]
-    pub fn number(self) -> u32 {
-        match self {
-            Self::At(number) => number,
-            Self::None => 0,
-        }
-    }
-}
-
-impl fmt::Display for Target {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::At(number) => number.fmt(f),
-            Self::None => f.write_str("none"),
-        }
-    }
+    super::units::positive_or_off(text)
 }

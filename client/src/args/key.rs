@@ -1,5 +1,4 @@
-//! `fleet key`, which manages SSH keys. Hidden arguments exist for scripts written for Anchor
-//! Fleet, a platform whose commands fleet accepts.
+//! `fleet key`, which manages SSH keys.
 
 use clap::{Args, Subcommand};
 

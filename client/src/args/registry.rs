@@ -1,5 +1,4 @@
-//! `registries`. Hidden arguments exist for scripts written for Convox, a platform whose commands
-//! fleet accepts.
+//! `registries`.
 
 use std::path::PathBuf;
 

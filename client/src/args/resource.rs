@@ -1,4 +1,4 @@
-//! `resources` and `database`. Hidden arguments exist for scripts written for Convox.
+//! `resources` and `database`.
 
 use std::net::IpAddr;
 use std::path::PathBuf;

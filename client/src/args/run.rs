@@ -1,5 +1,4 @@
 //! Options of `run`, which starts a job: a one-off process with the code and settings of a service.
-//! Hidden arguments exist for scripts written for Convox, a platform whose commands fleet accepts.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! `snapshot`. Hidden arguments exist for scripts written for Anchor Fleet.
+//! `snapshot`.
 
 use clap::{Args, Subcommand, ValueEnum};
 

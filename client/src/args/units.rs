@@ -56,6 +56,15 @@ pub(super) fn count_or_off(text: &str) -> Result<u32, &'static str> {
     count.or(Err("expected a number, or off"))
 }
 
+/// Parses a limit. The API represents off as 0.
+pub(super) fn positive_or_off(text: &str) -> Result<u32, &'static str> {
+    if is_off(text) {
+        return Ok(0);
+    }
+    let number = text.parse().ok().filter(|number| *number > 0);
+    number.ok_or("expected a positive number, or off")
+}
+
 /// Parses a timeout or an interval.
 pub(super) fn timeout(text: &str) -> Result<Duration, &'static str> {
     let timeout = duration_or_seconds(text)?;

@@ -2,6 +2,8 @@
 
 use clap::{Args, Subcommand};
 
+use super::units::positive_or_off;
+
 #[derive(Debug, Subcommand)]
 pub enum WhitelistVerb {
     /// List all whitelists
@@ -31,13 +33,13 @@ pub enum WhitelistVerb {
 #[group(required = true, multiple = true)]
 pub struct LimitOptions {
     /// Requests in flight, or off
-    #[arg(long, value_name = "N|off", value_parser = number)]
+    #[arg(long, value_name = "N|off", value_parser = positive_or_off)]
     pub in_flight: Option<u32>,
     /// Requests per second and burst size (default: N), or off
     #[arg(long, value_name = "N[,BURST]|off")]
     pub rate: Option<Rate>,
     /// Requests in flight of each client address, or off
-    #[arg(long, value_name = "N|off", value_parser = number)]
+    #[arg(long, value_name = "N|off", value_parser = positive_or_off)]
     pub address_in_flight: Option<u32>,
     /// Requests per second of each client address, or off
     #[arg(long, value_name = "N[,BURST]|off")]
@@ -65,17 +67,8 @@ impl std::str::FromStr for Rate {
             Some((rate, burst)) => (rate, burst),
         };
         Ok(Self {
-            per_second: number(rate)?,
-            burst: number(burst)?,
+            per_second: positive_or_off(rate)?,
+            burst: positive_or_off(burst)?,
         })
     }
-}
-
-/// Parses a limit. The API represents off as 0.
-fn number(text: &str) -> Result<u32, String> {
-    if super::is_off(text) {
-        return Ok(0);
-    }
-    let number = text.parse().ok().filter(|number| *number > 0);
-    number.ok_or_else(|| "expected a positive number, or off".to_owned())
 }

@@ -7,6 +7,7 @@ use fleet_proto::v1::{
     DescribeAutoscalingRequest, DescribeAutoscalingResponse, SetAutoscalingDesiredRequest,
     SetAutoscalingLimitsRequest, SetAutoscalingRequest,
 };
+use itertools::Itertools as _;
 
 use super::mutate;
 use crate::args::{AutoscalingVerb, Policy, TargetOptions};
@@ -100,10 +101,10 @@ pub(super) async fn run(session: &mut Session, verb: AutoscalingVerb) -> Result 
 
 fn targets_change(targets: &TargetOptions) -> Change {
     Change::Targets(AutoscalingTargets {
-        cpu_percent: targets.cpu.map(|target| target.number()),
-        memory_percent: targets.memory.map(|target| target.number()),
-        requests_per_second: targets.rps.map(|target| target.number()),
-        concurrency: targets.concurrency.map(|target| target.number()),
+        cpu_percent: targets.cpu,
+        memory_percent: targets.memory,
+        requests_per_second: targets.rps,
+        concurrency: targets.concurrency,
     })
 }
 
@@ -115,12 +116,11 @@ fn targets_text(targets: &TargetOptions) -> String {
         ("rps", targets.rps),
         ("concurrency", targets.concurrency),
     ];
-    let descriptions = all.map(|(name, target)| Some(format!("{name} {}", target?)));
-    descriptions
-        .into_iter()
-        .flatten()
-        .collect::<Vec<_>>()
-        .join(", ")
+    let describe = |(name, target): (&str, Option<u32>)| match target? {
+        0 => Some(format!("{name} none")),
+        load => Some(format!("{name} {load}")),
+    };
+    all.into_iter().filter_map(describe).join(", ")
 }
 
 async fn describe(

@@ -183,6 +183,14 @@ fn bullets(items: &[impl AsRef<str>]) -> String {
     items.iter().map(|item| line(item.as_ref())).collect()
 }
 
+/// Returns `heading` and the [`bullets`], or nothing if there are no items.
+fn bullets_below(heading: &str, items: &[String]) -> String {
+    if items.is_empty() {
+        return String::new();
+    }
+    format!("{heading}{}", bullets(items))
+}
+
 /// Joins the lines of a reason that ends with the last output of a process, for a list that has one
 /// line for each item.
 fn one_line(text: &str) -> String {

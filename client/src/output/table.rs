@@ -73,6 +73,14 @@ impl<'a, R> Table<'a, R> {
     pub(crate) fn render(&self) -> String {
         render(&self.columns)
     }
+
+    /// Returns `heading` and the table, or nothing if it has no rows.
+    pub(crate) fn render_below(&self, heading: &str) -> String {
+        if self.rows.is_empty() {
+            return String::new();
+        }
+        format!("{heading}{}", self.render())
+    }
 }
 
 /// Names and values, one pair on each line.

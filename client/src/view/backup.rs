@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::coverage::CoverageView;
 use super::local::InitView;
-use super::{bullets, non_empty};
+use super::{bullets_below, non_empty};
 use crate::output::{Block, Table, Time, duration};
 
 /// `cluster backup FILE`.
@@ -134,16 +134,13 @@ impl BackupList {
             block.row("next", self.next);
         }
         block.optional_row("last failed", self.failure.as_deref().unwrap_or_default());
-        if self.backups.is_empty() {
-            return block.render();
-        }
         let table = Table::ruled(&self.backups)
             .column("taken", |backup| backup.taken)
             .right("index", |backup| backup.index)
             .right("bytes", |backup| backup.bytes)
             .column("node", |b| format!("{} ({})", b.node_id, b.node))
             .column("path", |backup| &backup.path);
-        format!("{}\nTaken:\n{}", block.render(), table.render())
+        block.render() + &table.render_below("\nTaken:\n")
     }
 }
 
@@ -190,14 +187,10 @@ impl RestoredView {
             return out;
         };
         out += &coverage.data_text(now_ms);
-        let commands = coverage.restore_commands();
-        if !commands.is_empty() {
-            out += "\nVolumes on the old disks are attached again when their machine restores or \
-                    joins, so join\nthose machines first. Then load what is LOST in `fleet volumes` \
-                    from its snapshot:\n";
-            out += &bullets(&commands);
-        }
-        out
+        let heading = "\nVolumes on the old disks are attached again when their machine restores or \
+            joins, so join\nthose machines first. Then load what is LOST in `fleet volumes` \
+            from its snapshot:\n";
+        out + &bullets_below(heading, &coverage.restore_commands())
     }
 
     /// Describes the new cluster and its lost builds.
@@ -215,12 +208,9 @@ impl RestoredView {
         );
         block.row("artefacts", self.artefacts);
         let mut out = format!("{}\n{}", block.render(), self.init.text());
-        if !self.lost.is_empty() {
-            out.push_str(
-                "\nThe artefacts of these builds are lost. Upload the same content to restore them:\n",
-            );
-            out.push_str(&bullets(&self.lost));
-        }
+        let heading =
+            "\nThe artefacts of these builds are lost. Upload the same content to restore them:\n";
+        out += &bullets_below(heading, &self.lost);
         out.extend(
             self.warnings
                 .iter()

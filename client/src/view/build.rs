@@ -152,9 +152,6 @@ impl BuildView {
     }
 
     fn images(&self) -> String {
-        if self.images.is_empty() {
-            return String::new();
-        }
         let if_built = |image: &ImageView, text: String| match image.id.is_empty() {
             true => "-".to_owned(),
             false => text,
@@ -166,7 +163,7 @@ impl BuildView {
             .column("LAYERS", |i| if_built(i, i.layers.to_string()))
             .column("SIZE", |i| if_built(i, HumanBytes(i.size).to_string()))
             .column("SOURCE", |i| &i.source);
-        format!("\n{}", table.render())
+        table.render_below("\n")
     }
 
     /// Returns the duration of a finished build.

@@ -130,12 +130,7 @@ impl ClusterView {
             .column("role", |member| &member.raft_role)
             .right("matched", |member| super::or_empty(matched(member)));
         let mut out = format!("{}\nMembers:\n{}", block.render(), members.render());
-        if !self.indirect_paths.is_empty() {
-            out += &format!(
-                "\nIndirect paths:\n{}",
-                super::bullets(&self.indirect_paths)
-            );
-        }
+        out += &super::bullets_below("\nIndirect paths:\n", &self.indirect_paths);
         out + &problem::section(&self.problem_details, &self.problems)
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use fleet_proto::v1::{BackupCoverage, CoveredData, SnapshotType};
 use serde::Serialize;
 
-use super::{bullets, non_empty};
+use super::{bullets_below, non_empty};
 use crate::output::{Table, Time};
 
 /// The number of items that a warning names.
@@ -134,19 +134,12 @@ impl From<&BackupCoverage> for CoverageView {
 impl CoverageView {
     /// Lists the data and the missing builds, each after an empty line.
     pub(crate) fn text(&self, now_ms: u64) -> String {
-        let mut out = self.data_text(now_ms);
-        if !self.missing_builds.is_empty() {
-            out += "\nBuilds without their files or images:\n";
-            out += &bullets(&self.missing_builds);
-        }
-        out
+        let heading = "\nBuilds without their files or images:\n";
+        self.data_text(now_ms) + &bullets_below(heading, &self.missing_builds)
     }
 
     pub(super) fn data_text(&self, now_ms: u64) -> String {
-        match self.data.is_empty() {
-            true => String::new(),
-            false => format!("\n{}", data_table(&self.data, |data| data, now_ms).render()),
-        }
+        data_table(&self.data, |data| data, now_ms).render_below("\n")
     }
 
     /// Names what the backup lacks, for a warning. Returns `None` if it is complete.

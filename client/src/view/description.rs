@@ -138,9 +138,7 @@ impl DescriptionView {
     pub(crate) fn text(&self, wide: bool) -> String {
         let mut out = format!("\n{}", self.properties(wide).render());
         out.push_str(&paragraph("It could not be created", &self.failure));
-        if !self.releases.is_empty() {
-            out.push_str(&format!("\nReleases:\n{}", self.releases_table(wide)));
-        }
+        out.push_str(&self.releases_section(wide));
         for release in self.releases.iter().filter(|r| !r.reason.is_empty()) {
             let name = release_label(&release.release_id, &release.name);
             out.push_str(&paragraph(
@@ -242,7 +240,7 @@ impl DescriptionView {
         block
     }
 
-    fn releases_table(&self, wide: bool) -> String {
+    fn releases_section(&self, wide: bool) -> String {
         Table::ruled(&self.releases)
             .column("name", |release| &release.name)
             .column("status", |release| match release.status.as_str() {
@@ -254,7 +252,7 @@ impl DescriptionView {
             .right("frontends", |release| release.frontends)
             .column("id", |release| &release.release_id)
             .only_if(wide)
-            .render()
+            .render_below("\nReleases:\n")
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use fleet_proto::v1::{DomainStatus, Receipt};
+use itertools::Itertools as _;
 use serde::Serialize;
 
 use super::List;
@@ -87,14 +88,9 @@ impl DomainView {
             ("temporary", self.temporary),
             ("compress", self.compress),
         ];
-        Vec::from_iter(
-            flags
-                .iter()
-                .filter(|it| it.1)
-                .map(|it| it.0)
-                .chain(self.headers.keys().map(String::as_str)),
-        )
-        .join(", ")
+        let set = flags.iter().filter(|(_, on)| *on).map(|(name, _)| *name);
+        let headers = self.headers.keys().map(String::as_str);
+        set.chain(headers).join(", ")
     }
 }
 

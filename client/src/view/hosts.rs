@@ -58,11 +58,8 @@ impl HostsView {
             .column("NAME", |it| &it.name)
             .column("TYPE", |it| it.kind)
             .column("VALUE", |it| it.value)
-            .render();
-        match self.dns_records.is_empty() {
-            true => format!("\n{nodes}"),
-            false => format!("\n{nodes}\n{instruction}:\n{records}"),
-        }
+            .render_below(&format!("\n{instruction}:\n"));
+        format!("\n{nodes}{records}")
     }
 }
 

@@ -116,21 +116,14 @@ impl KeptList {
 
     /// Returns the section of `env describe`, which is empty without kept volumes.
     pub(super) fn section(&self) -> String {
-        if self.0.is_empty() {
-            return String::new();
-        }
         let table = Table::ruled(&self.0)
             .column("id", |kept| kept.id)
             .column("name", |kept| &kept.name)
             .column("reason", |kept| &kept.reason)
             .column("node", |kept| kept.nodes.join(", "))
             .column("size", KeptView::size)
-            .column("until", KeptView::until)
-            .render();
-        format!(
-            "\nKept data (fleet kept restore ID):\n{table}{}",
-            self.notes()
-        )
+            .column("until", KeptView::until);
+        table.render_below("\nKept data (fleet kept restore ID):\n") + &self.notes()
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::data_move::MoveView;
 use super::problem::{self, ProblemView};
-use super::{List, bullets, enum_name, or_empty, role_names};
+use super::{List, bullets_below, enum_name, or_empty, role_names};
 use crate::output::{Block, Table, Time};
 
 /// `node list`.
@@ -241,24 +241,14 @@ impl NodeDescriptionView {
         if !capabilities.is_empty() {
             out.push_str(&format!("\nCapabilities:\n{}", capabilities.render()));
         }
-        if !self.public_listeners.is_empty() {
-            let listeners = Table::ruled(&self.public_listeners)
-                .column("address", |it| &it.address)
-                .column("protocol", |it| &it.protocol)
-                .column("purpose", |it| &it.purpose);
-            out.push_str(&format!(
-                "\nListening on public addresses:\n{}",
-                listeners.render()
-            ));
-        }
-        if !self.left.is_empty() {
-            out.push_str("\nRemaining frontends:\n");
-            out.push_str(&bullets(&self.left));
-        }
-        if !self.moves.is_empty() {
-            let moves: Vec<String> = self.moves.iter().map(MoveView::with_environment).collect();
-            out.push_str(&format!("\nMoves of data:\n{}", bullets(&moves)));
-        }
+        out += &Table::ruled(&self.public_listeners)
+            .column("address", |listener| &listener.address)
+            .column("protocol", |listener| &listener.protocol)
+            .column("purpose", |listener| &listener.purpose)
+            .render_below("\nListening on public addresses:\n");
+        out += &bullets_below("\nRemaining frontends:\n", &self.left);
+        let moves: Vec<String> = self.moves.iter().map(MoveView::with_environment).collect();
+        out += &bullets_below("\nMoves of data:\n", &moves);
         out + &problem::section(&self.node.problem_details, &self.problems)
     }
 

@@ -4,7 +4,7 @@ use fleet_proto::v1::{BackupSummary, BucketBackup, GetBucketResponse};
 use indicatif::HumanBytes;
 use serde::Serialize;
 
-use super::{CoverageView, List, bullets, non_empty};
+use super::{CoverageView, List, bullets_below, non_empty};
 use crate::output::{Block, Table, Time};
 
 /// `cluster backup bucket`.
@@ -199,10 +199,7 @@ impl OffsiteBackupView {
         block.row("apps", list(&self.apps));
         block.row("environments", list(&self.environments));
         block.row("complete", super::yes_no(self.complete));
-        let mut out = block.render() + &self.coverage.text(now_ms);
-        if self.has_faults() {
-            out += &format!("\nMissing or damaged:\n{}", bullets(&self.faults));
-        }
-        out
+        let faults = bullets_below("\nMissing or damaged:\n", &self.faults);
+        block.render() + &self.coverage.text(now_ms) + &faults
     }
 }

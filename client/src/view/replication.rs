@@ -91,11 +91,7 @@ impl ReplicationView {
                     .last()
                     .map_or("-".to_owned(), |it| it.at.ago(now_ms))
             });
-        if rows.is_empty() {
-            String::new()
-        } else {
-            format!("\n{}", table.render())
-        }
+        table.render_below("\n")
     }
 
     fn standby(&self) -> String {

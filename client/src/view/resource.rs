@@ -4,7 +4,7 @@ use fleet_proto::v1::{Resource, ResourceStatus};
 use serde::Serialize;
 
 use super::replication::{ArchiveView, ReplicationView};
-use super::snapshot_summary::{DataStore, SnapshotSummaryView, section};
+use super::snapshot_summary::{DataStore, SnapshotSummaryView};
 use super::volume_size::SizeView;
 use super::{List, enum_name};
 use crate::output::{Block, Table, Time};
@@ -155,7 +155,8 @@ impl ResourceList {
             .column("last snapshot", |resource| {
                 SnapshotSummaryView::cell(resource.snapshots.as_ref())
             });
-        section("Resources", table.render(), self.data_stores())
+        let notes: String = self.data_stores().map(|store| store.notes()).collect();
+        table.render_below("\nResources:\n") + &notes
     }
 
     pub(super) fn data_stores(&self) -> impl Iterator<Item = DataStore<'_>> {

@@ -2,6 +2,7 @@
 
 use fleet_proto::v1::{Snapshot, SnapshotPart, SnapshotSchedule};
 use indicatif::HumanBytes;
+use itertools::Itertools as _;
 use serde::Serialize;
 
 use super::{List, enum_name, paragraph};
@@ -55,10 +56,7 @@ impl SnapshotList {
     /// Without `wide`, the table has the columns of Anchor Fleet, a platform whose commands fleet
     /// accepts.
     pub(crate) fn text(&self, wide: bool) -> String {
-        let contents = |snapshot: &SnapshotView| {
-            let names: Vec<_> = snapshot.parts.iter().map(|part| &*part.name).collect();
-            names.join(", ")
-        };
+        let contents = |view: &SnapshotView| view.parts.iter().map(|part| &part.name).join(", ");
         let mut out = Table::ruled(&self.0)
             .column("name", |s| &s.name)
             .column("environment", |s| &s.environment)

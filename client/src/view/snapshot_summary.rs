@@ -44,19 +44,6 @@ pub(super) struct DataStore<'a> {
     pub(super) snapshots: Option<&'a SnapshotSummaryView>,
 }
 
-/// Returns a table with the notes about its rows, or nothing if it has no rows.
-pub(super) fn section<'a>(
-    title: &str,
-    table: String,
-    rows: impl Iterator<Item = DataStore<'a>>,
-) -> String {
-    let notes: Vec<_> = rows.map(|row| row.notes()).collect();
-    match notes.is_empty() {
-        true => String::new(),
-        false => format!("\n{title}:\n{table}{}", notes.concat()),
-    }
-}
-
 impl SnapshotSummaryView {
     /// Returns the cell of the column `last snapshot`.
     pub(super) fn cell(summary: Option<&Self>) -> String {
@@ -80,7 +67,7 @@ impl DataStore<'_> {
     }
 
     /// Returns what is wrong with the store and which data is missing, or nothing.
-    fn notes(&self) -> String {
+    pub(super) fn notes(&self) -> String {
         let mut lines: Vec<_> = self.reason.lines().map(str::to_owned).collect();
         lines.extend(self.snapshots.iter().flat_map(|it| it.notes.clone()));
         paragraph(&self.name, &lines.join("\n"))

@@ -72,10 +72,7 @@ impl UserList {
             })
             .column("ref", |(_, it)| &it.r#ref)
             .column("job environment", |(_, it)| &it.job_environment)
-            .column(
-                "pull requests",
-                |(_, it)| if it.pull_requests { "yes" } else { "no" },
-            )
+            .column("pull requests", |(_, it)| super::yes_no(it.pull_requests))
             .column("issuer", |(_, it)| &it.issuer)
             .render()
     }

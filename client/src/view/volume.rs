@@ -7,7 +7,7 @@ use indicatif::HumanBytes;
 use serde::Serialize;
 
 use super::data_move::MoveView;
-use super::snapshot_summary::{DataStore, SnapshotSummaryView, section};
+use super::snapshot_summary::{DataStore, SnapshotSummaryView};
 use super::volume_size::SizeView;
 use super::{List, enum_name, or_empty};
 use crate::output::{Table, Time, escape};
@@ -94,7 +94,8 @@ impl VolumeList {
                 SnapshotSummaryView::cell(volume.snapshots.as_ref())
             })
             .column("services", |volume| volume.services.join(", "));
-        section("Volumes", table.render(), self.data_stores())
+        let notes: String = self.data_stores().map(|store| store.notes()).collect();
+        table.render_below("\nVolumes:\n") + &notes
     }
 
     pub(super) fn data_stores(&self) -> impl Iterator<Item = DataStore<'_>> {

@@ -1,13 +1,14 @@
-use fleet_proto::v1::{AutoscalingPolicy, AutoscalingSettings, AutoscalingTargets};
+use fleet_proto::v1::{AutoscalingSettings, AutoscalingTargets};
 use serde::Serialize;
 
 use crate::output::Block;
+use crate::view::enum_name;
 
 /// The autoscaling settings of an environment or a service.
 #[derive(Debug, Serialize)]
 pub(in crate::view) struct SettingsView {
     /// `step`, `target` or `unknown`.
-    autoscaling_policy: &'static str,
+    autoscaling_policy: String,
     /// Both thresholds are the mean CPU use in percent, for the `step` policy.
     scale_down_threshold: u32,
     scale_up_threshold: u32,
@@ -37,7 +38,7 @@ struct TargetsView {
 impl SettingsView {
     /// Adds the rows that apply to the current policy.
     pub(in crate::view) fn rows(&self, block: &mut Block) {
-        block.row("autoscaling policy", self.autoscaling_policy);
+        block.row("autoscaling policy", &self.autoscaling_policy);
         if self.autoscaling_policy == "target" {
             block.row("autoscaling targets", self.targets.text());
             block.row("cooldown", seconds(self.cooldown));
@@ -53,7 +54,7 @@ impl SettingsView {
     /// Returns the settings as one line, for a service whose manifest overrides them.
     pub(super) fn line(&self) -> String {
         let cooldown = seconds(self.cooldown);
-        match self.autoscaling_policy {
+        match self.autoscaling_policy.as_str() {
             "target" => format!("target {}; cooldown {cooldown}", self.targets.text()),
             policy => format!(
                 "{policy} below {} and above {}; -{} and +{}; grace period {}",
@@ -96,12 +97,9 @@ impl From<&AutoscalingSettings> for SettingsView {
     fn from(settings: &AutoscalingSettings) -> Self {
         let thresholds = settings.thresholds.unwrap_or_default();
         let rates = settings.rates.unwrap_or_default();
+        let policy = enum_name(settings.policy().as_str_name(), "AUTOSCALING_POLICY_");
         Self {
-            autoscaling_policy: match settings.policy() {
-                AutoscalingPolicy::Step => "step",
-                AutoscalingPolicy::Target => "target",
-                AutoscalingPolicy::Unspecified => "unknown",
-            },
+            autoscaling_policy: policy.to_lowercase(),
             scale_down_threshold: thresholds.down_percent,
             scale_up_threshold: thresholds.up_percent,
             scale_down_rate: rates.remove,

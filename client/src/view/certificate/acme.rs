@@ -1,9 +1,10 @@
 //! The settings and progress of a certificate that is ordered through ACME.
 
-use fleet_proto::v1::{Acme, AcmeMethod, AcmeState};
+use fleet_proto::v1::{Acme, AcmeMethod};
 use serde::Serialize;
 
 use crate::output::{Time, escape};
+use crate::view::enum_name;
 
 #[derive(Debug, Serialize)]
 pub(super) struct AcmeView {
@@ -17,7 +18,7 @@ pub(super) struct AcmeView {
     /// `unasked`: no domain to order for yet. `due`: the next order is scheduled. `placing`: the
     /// order is being placed. `telling`: the challenge is being sent to the ingresses. `looked`:
     /// the CA is validating the challenge.
-    state: &'static str,
+    state: String,
     next_order: Time,
     failures: u32,
     last_error: String,
@@ -28,14 +29,7 @@ pub(super) struct AcmeView {
 
 impl AcmeView {
     pub(super) fn new(acme: &Acme) -> Self {
-        let state = match acme.state() {
-            AcmeState::Unspecified => "unknown",
-            AcmeState::Unasked => "unasked",
-            AcmeState::Due => "due",
-            AcmeState::Placing => "placing",
-            AcmeState::Telling => "telling",
-            AcmeState::Looked => "looked",
-        };
+        let state = enum_name(acme.state().as_str_name(), "ACME_STATE_").to_lowercase();
         Self {
             directory: acme.directory.clone(),
             email: acme.email.clone(),

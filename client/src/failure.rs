@@ -15,6 +15,14 @@ pub(crate) type Result<T = (), E = Failure> = std::result::Result<T, E>;
 /// The maximum number of problems that one failure lists.
 const MAX_PROBLEMS: usize = 50;
 
+/// Fails with all `problems` in one error, unless there are none.
+pub(crate) fn fail_if_any(problems: &[Failure]) -> Result {
+    if problems.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::combine(problems))
+}
+
 /// Returns the flags with which a suggested command acts on the same environment. An empty name
 /// stands for the default.
 pub(crate) fn target_flags(environment: &str, app: &str) -> String {
@@ -65,6 +73,11 @@ impl Failure {
         Self::new(Exit::TimedOut, "TIMED_OUT", message)
     }
 
+    /// Returns the error for Ctrl-C while the client waits for the cluster.
+    pub(crate) fn interrupted(message: &str) -> Self {
+        Self::new(Exit::TimedOut, "INTERRUPTED", message)
+    }
+
     pub(crate) fn not_found(reason: &str, message: impl Into<String>) -> Self {
         Self::new(Exit::NotFound, reason, message)
     }
@@ -105,6 +118,15 @@ impl Failure {
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
+    }
+
+    /// Sets the hint of a failure that ends with `exit`, and leaves any other unchanged.
+    pub(crate) fn hint_for(self, exit: Exit, hint: impl Into<String>) -> Self {
+        if self.exit == exit {
+            self.hint(hint)
+        } else {
+            self
+        }
     }
 
     /// Suggests the one of `names` that is most similar to `misspelt`.

@@ -23,7 +23,7 @@ pub(crate) use self::packages::Packages;
 pub(crate) use self::plan::{PlannedNode, check_address_is_free};
 use self::progress::{all, on_each};
 use self::remote::Remote;
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, fail_if_any};
 use crate::output::Console;
 use crate::session::Session;
 
@@ -97,7 +97,7 @@ impl Hosts {
         let new = hosts.iter().filter(|it| it.identity.is_none());
         let mut problems = checks::problems(&hosts, cluster);
         problems.extend(new.filter_map(|it| packages.select(it).err()));
-        all(problems.into_iter().map(Err::<(), _>))?;
+        fail_if_any(&problems)?;
         console.begin_task("Checking the network");
         let controls = Vec::from_iter(working_controls(nodes).flat_map(Probe::of_node));
         let mut remotes = Vec::from_iter(&mut self.remotes);
@@ -155,9 +155,9 @@ impl Hosts {
         }
         let refusals = problems.into_iter().map(|problem| {
             let remedy = problem.hint.clone().unwrap_or_default();
-            Err::<(), _>(problem.hint(format!("{remedy}. To use the host as it is, add --force")))
+            problem.hint(format!("{remedy}. To use the host as it is, add --force"))
         });
-        all(refusals).map(drop)
+        fail_if_any(&Vec::from_iter(refusals))
     }
 
     /// Installs the packages on all hosts, and restarts nothing.

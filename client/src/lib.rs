@@ -116,14 +116,9 @@ fn print_clap_error(error: &clap::Error, argv: &[String], invocation: &mut Invoc
         return Exit::Usage;
     }
     let text = error.render();
-    let written = if error.use_stderr() {
-        write!(invocation.stderr, "{text}")
-    } else {
-        write!(invocation.stdout, "{text}")
-    };
-    match (written, error.use_stderr()) {
-        (_, true) => Exit::Usage,
-        (Ok(()), false) => Exit::Done,
-        (Err(_), false) => Exit::Failed,
+    if error.use_stderr() {
+        let _ = write!(invocation.stderr, "{text}");
+        return Exit::Usage;
     }
+    write!(invocation.stdout, "{text}").map_or(Exit::Failed, |()| Exit::Done)
 }

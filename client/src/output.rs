@@ -2,7 +2,6 @@
 
 mod bar;
 mod console;
-mod echo;
 mod escape;
 mod json;
 mod partial_file;
@@ -10,11 +9,11 @@ mod shared;
 mod sparkline;
 mod table;
 mod task;
+mod terminal_mode;
 mod time;
 
 pub(crate) use bar::{progress_bar, spinner};
 pub(crate) use console::Console;
-pub(crate) use echo::EchoOff;
 pub(crate) use escape::{escape, escape_lines};
 #[cfg(test)]
 pub(crate) use json::to_json;
@@ -22,4 +21,5 @@ pub(crate) use json::to_json_line;
 pub(crate) use partial_file::PartialFile;
 pub use sparkline::sparkline;
 pub(crate) use table::{Block, Table};
+pub(crate) use terminal_mode::TerminalMode;
 pub(crate) use time::{Time, duration};

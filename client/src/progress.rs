@@ -38,7 +38,7 @@ pub(crate) async fn detachable<T>(
         result = waiting => result,
         Ok(()) = tokio::signal::ctrl_c(), if is_unasked => {
             let message = "Detached. The change continues.";
-            Err(Failure::new(Exit::TimedOut, "INTERRUPTED", message).hint("to see its state: fleet status"))
+            Err(Failure::interrupted(message).hint("to see its state: fleet status"))
         }
     }
 }
@@ -63,16 +63,12 @@ pub(crate) async fn rollout(
     };
     let result = tokio::select! {
         result = follow(session, target, style) => result,
-        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::new(
-            Exit::TimedOut,
-            "INTERRUPTED",
-            "Detached. The deploy continues.",
-        )),
+        Ok(()) = tokio::signal::ctrl_c() => {
+            Err(Failure::interrupted("Detached. The deploy continues."))
+        }
     };
-    result.map_err(|failure| match failure.exit {
-        Exit::TimedOut => failure.hint(format!("to follow it: fleet apps wait{flags}")),
-        _ => failure,
-    })
+    let hint = format!("to follow it: fleet apps wait{flags}");
+    result.map_err(|failure| failure.hint_for(Exit::TimedOut, hint))
 }
 
 /// Waits for a goal such as a build, and prints its log. Without `verbose` it shows only the last
@@ -130,7 +126,7 @@ async fn follow(session: &mut Session, target: WaitTarget, style: Style) -> Resu
     let last = connection
         .follow(ProgressClient::wait, request, receive)
         .await;
-    printer.stop();
+    printer.bar.finish_and_clear();
     let line = last?;
     if let (ProgressOutcome::Ok, Some(rollout)) = (line.outcome(), &line.rollout) {
         for note in BalancerList::new(&rollout.balancers).notes() {
@@ -148,7 +144,9 @@ async fn follow(session: &mut Session, target: WaitTarget, style: Style) -> Resu
 struct Printer<'a> {
     session: &'a mut Session,
     style: Style,
-    bar: Option<ProgressBar>,
+    /// Hidden unless `has_spinner` is set.
+    bar: ProgressBar,
+    has_spinner: bool,
     /// The last printed text, to suppress repetitions.
     last_text: String,
     /// The source and text of the steps printed so far, to skip duplicates after a reconnect.
@@ -166,7 +164,8 @@ impl<'a> Printer<'a> {
         Self {
             session,
             style,
-            bar,
+            bar: bar.unwrap_or_else(ProgressBar::hidden),
+            has_spinner,
             last_text: String::new(),
             printed_steps: BTreeSet::new(),
             printed_warnings: BTreeSet::new(),
@@ -191,11 +190,8 @@ impl<'a> Printer<'a> {
         // The last line of a failure is printed as the error message.
         let failed = line.r#final && line.outcome() != ProgressOutcome::Ok;
         if line.phase == "queued" && !std::mem::replace(&mut self.was_queued, true) {
-            let mut note = || note_queued(self.session, "the build", &line.text);
-            match &self.bar {
-                Some(bar) => bar.suspend(note),
-                None => note(),
-            }
+            let note = || note_queued(self.session, "the build", &line.text);
+            self.bar.suspend(note);
         }
         match self.style {
             Style::Summary => self.summary.show(&mut self.session.console, line),
@@ -226,20 +222,14 @@ impl<'a> Printer<'a> {
         }
         let all = line.rollout.iter().flat_map(|it| &it.all_warnings);
         for warning in all.filter(|it| self.printed_warnings.insert(it.to_string())) {
-            let mut print = || self.session.console.warn(warning);
-            match &self.bar {
-                Some(bar) => bar.suspend(print),
-                None => print(),
-            }
+            self.bar.suspend(|| self.session.console.warn(warning));
         }
     }
 
     /// Prints one step, which is a line with a `source`. Only a terminal shows the pending
     /// conditions between steps.
     fn print_step(&mut self, line: &ProgressLine) -> Result {
-        if let Some(bar) = &self.bar {
-            bar.set_message(escape(&pending(line)));
-        }
+        self.bar.set_message(escape(&pending(line)));
         if line.source.is_empty() {
             return Ok(());
         }
@@ -251,19 +241,16 @@ impl<'a> Printer<'a> {
             Style::Log => line.text.clone(),
             _ => with_time(line, &source_and_text(line)),
         };
-        match &self.bar {
-            Some(bar) => bar.suspend(|| self.session.console.line(&text)),
-            None => self.session.console.line(&text),
-        }
+        self.bar.suspend(|| self.session.console.line(&text))
     }
 
     fn print_pending(&mut self, line: &ProgressLine) {
         let pending_text = pending(line);
-        if let Some(bar) = &self.bar {
-            bar.set_message(escape(&pending_text));
+        if self.has_spinner {
+            self.bar.set_message(escape(&pending_text));
             if !line.text.is_empty() && line.text != self.last_text {
                 let text = with_time(line, &source_and_text(line));
-                bar.suspend(|| self.session.console.eprintln(&text));
+                self.bar.suspend(|| self.session.console.eprintln(&text));
             }
             self.last_text.clone_from(&line.text);
             return;
@@ -276,12 +263,6 @@ impl<'a> Printer<'a> {
         if !text.is_empty() && text != self.last_text {
             self.session.console.eprintln(&with_time(line, &text));
             self.last_text = text;
-        }
-    }
-
-    fn stop(&self) {
-        if let Some(bar) = &self.bar {
-            bar.finish_and_clear();
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use fleet_proto::v1::apps_client::AppsClient;
 use fleet_proto::v1::builds_client::BuildsClient;
 use fleet_proto::v1::{
-    Build, CreateBuildRequest, CreateBuildResponse, GetAppRequest, GetBuildRequest,
+    App, Build, CreateBuildRequest, CreateBuildResponse, GetAppRequest, GetBuildRequest,
     ListBuildsRequest, ListBuildsResponse,
 };
 
@@ -259,13 +259,9 @@ impl Session {
             return Ok(app);
         }
         let named = self.manifest_app()?;
-        let connection = self.connection().await?;
+        self.connection().await?;
         if let Some(name) = named.clone().or_else(|| self.directory_name()) {
-            let request = GetAppRequest {
-                app: name.clone(),
-                stale: self.globals.stale,
-            };
-            match connection.read(AppsClient::get, request).await {
+            match self.get_app(name.clone(), self.globals.stale).await {
                 Ok(_) => return Ok(name),
                 Err(failure) if failure.exit != Exit::NotFound => return Err(failure),
                 Err(failure) if named.is_some() => {
@@ -283,14 +279,17 @@ impl Session {
         Ok(self.context_app())
     }
 
+    /// Reads an app from the cluster. An empty name selects the only one.
+    pub(crate) async fn get_app(&mut self, app: String, stale: bool) -> Result<App> {
+        let response = self.read(AppsClient::get, GetAppRequest { app, stale });
+        Ok(response.await?.app.unwrap_or_default())
+    }
+
     /// Returns the only app, if it has no build or runs a manifest whose key `app` is `name`. That
     /// is the result of `fleet init` followed by `fleet apps create` with another name.
     async fn only_app_for(&mut self, name: &str) -> Option<String> {
-        let request = GetAppRequest {
-            app: String::new(),
-            stale: self.globals.stale,
-        };
-        let app = self.read(AppsClient::get, request).await.ok()?.app?.name;
+        let only = self.get_app(String::new(), self.globals.stale);
+        let app = only.await.ok()?.name;
         let current = self.current_build(&app).await.ok()?;
         let named = current.map(|build| app_name::in_manifest("fleet.yml", &build.manifest));
         named

@@ -2,8 +2,8 @@
 
 use fleet_proto::v1::apps_client::AppsClient;
 use fleet_proto::v1::{
-    CancelRolloutRequest, CreateAppRequest, DeleteAppRequest, GetAppRequest, ListAppsRequest,
-    ListAppsResponse, Receipt, SetLockedRequest,
+    CancelRolloutRequest, CreateAppRequest, DeleteAppRequest, ListAppsRequest, ListAppsResponse,
+    Receipt, SetLockedRequest,
 };
 
 use super::receipt;
@@ -109,12 +109,9 @@ async fn info(session: &mut Session, name: Option<String>) -> Result {
 }
 
 async fn get(session: &mut Session, name: Option<String>) -> Result<AppView> {
-    let request = GetAppRequest {
-        app: name_or_default(session, name).await?,
-        stale: session.globals.stale,
-    };
-    let response = session.read(AppsClient::get, request).await?;
-    Ok(AppView::from(&response.app.unwrap_or_default()))
+    let name = name_or_default(session, name).await?;
+    let app = session.get_app(name, session.globals.stale).await?;
+    Ok(AppView::from(&app))
 }
 
 async fn cancel(session: &mut Session, name: Option<String>) -> Result {

@@ -5,7 +5,7 @@ use fleet_package::{self as package, CRONTABS, PackOutput, Source};
 
 use super::upload::blocking;
 use crate::args::CheckArgs;
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, fail_if_any};
 use crate::local_file::read_limited;
 use crate::session::Session;
 use crate::view::CheckView;
@@ -69,16 +69,8 @@ pub(super) async fn run(session: &mut Session, options: CheckArgs) -> Result {
     view.variables = findings.variables;
     view.warnings = [findings.warnings, report.warnings].concat();
     view.notes = [findings.notes, report.notes].concat();
-    if !session.console.is_json() {
-        for (label, texts) in [("warning", &view.warnings), ("note", &view.notes)] {
-            for text in texts {
-                session.console.eprintln(&format!("{label}: {text}"));
-            }
-        }
-    }
+    session.console.warnings(&view.warnings);
+    session.console.notes(&view.notes);
     session.console.print(&view, |v| v.text(options.files))?;
-    match problems.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::combine(&problems)),
-    }
+    fail_if_any(&problems)
 }

@@ -8,8 +8,7 @@ use fleet_proto::v1::exports_client::ExportsClient;
 use fleet_proto::v1::snapshots_client::SnapshotsClient;
 use fleet_proto::v1::{
     CreateSnapshotRequest, DestroySnapshotRequest, ExportAppRequest, ExportBuildRequest,
-    ExportResponse, KeptType, ListKeptRequest, ListKeptResponse, PurgeKeptRequest,
-    kept_client::KeptClient,
+    ExportResponse, KeptType, PurgeKeptRequest, kept_client::KeptClient,
 };
 use futures::StreamExt as _;
 use indicatif::HumanBytes;
@@ -24,8 +23,10 @@ use crate::output::PartialFile;
 use crate::progress;
 use crate::session::Session;
 
+const FILE_OR_PIPE: &str = "add --file FILE, or pipe it to an import";
+
 pub(super) async fn app(session: &mut Session, app: String, options: AppExport) -> Result {
-    let output = Output::open(session, options.file)?;
+    let output = Output::open(session, options.file, Some(FILE_OR_PIPE))?;
     let is_file = output.file.is_some();
     let mut request = ExportAppRequest {
         app,
@@ -35,12 +36,7 @@ pub(super) async fn app(session: &mut Session, app: String, options: AppExport) 
     let check = session.read(ExportsClient::check_app, request.clone());
     let check = check.await?;
     (request.app, request.environment) = (check.app, check.environment);
-    if !session.console.is_json() {
-        check
-            .warnings
-            .iter()
-            .for_each(|it| session.console.warn(it));
-    }
+    session.console.warnings(&check.warnings);
     let takes_snapshot = check.has_data && request.snapshot.is_empty();
     let export = async {
         if takes_snapshot {
@@ -70,7 +66,7 @@ pub(super) async fn app(session: &mut Session, app: String, options: AppExport) 
 }
 
 pub(super) async fn build(session: &mut Session, options: BuildExport) -> Result {
-    let output = Output::open(session, options.file)?;
+    let output = Output::open(session, options.file, Some(FILE_OR_PIPE))?;
     let request = ExportBuildRequest {
         app: session.app().await?,
         build: options.build.clone(),
@@ -135,17 +131,7 @@ async fn destroy_snapshot(session: &mut Session, export: &ExportAppRequest) {
 }
 
 async fn purge_snapshot(session: &mut Session, export: &ExportAppRequest) -> Result {
-    let request = |page_size, page_token| ListKeptRequest {
-        app: export.app.clone(),
-        environment: export.environment.clone(),
-        page_size,
-        page_token,
-        stale: false,
-    };
-    let split = |page: ListKeptResponse| (page.kept, page.next_page_token);
-    let kept = session
-        .pages(KeptClient::list, request, split, None)
-        .await?;
+    let kept = super::kept::list(session, &export.app, &export.environment, false).await?;
     let own = kept
         .iter()
         .rfind(|it| it.r#type() == KeptType::Snapshot && it.name == export.snapshot);
@@ -164,13 +150,18 @@ async fn purge_snapshot(session: &mut Session, export: &ExportAppRequest) -> Res
 }
 
 /// A file, or standard output.
-struct Output {
-    file: Option<PartialFile>,
-    writer: Box<dyn Write + Send>,
+pub(super) struct Output {
+    pub(super) file: Option<PartialFile>,
+    pub(super) writer: Box<dyn Write + Send>,
 }
 
 impl Output {
-    fn open(session: &mut Session, path: Option<PathBuf>) -> Result<Self> {
+    /// With a `binary_hint`, the export is refused on a terminal.
+    pub(super) fn open(
+        session: &mut Session,
+        path: Option<PathBuf>,
+        binary_hint: Option<&str>,
+    ) -> Result<Self> {
         let path = path.filter(|it| it.as_os_str() != "-");
         let path = path.map(|it| session.invocation.directory.join(it));
         let file = path.as_deref().map(PartialFile::create).transpose()?;
@@ -180,9 +171,10 @@ impl Output {
                 let message = "with -o json, an export needs a file";
                 return Err(Failure::usage(message).hint("add --file FILE"));
             }
-            None if session.console.stdout_is_terminal => {
-                return Err(Failure::usage("the export is binary")
-                    .hint("add --file FILE, or pipe it to an import"));
+            None if session.console.stdout_is_terminal
+                && let Some(hint) = binary_hint =>
+            {
+                return Err(Failure::usage("the export is binary").hint(hint));
             }
             None => Box::new(session.console.take_stdout()),
         };

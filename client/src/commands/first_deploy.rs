@@ -7,7 +7,7 @@ use std::path::Path;
 
 use fleet_package::init;
 use fleet_proto::v1::apps_client::AppsClient;
-use fleet_proto::v1::{CreateAppRequest, GetAppRequest};
+use fleet_proto::v1::{App, CreateAppRequest};
 
 use super::first_steps::{default_name, write_all};
 use super::receipt::print_notices;
@@ -77,7 +77,7 @@ pub(super) async fn offer(session: &mut Session, build: &SourceArgs, refusal: Fa
 async fn target(session: &mut Session, directory: &Path, needs_files: bool) -> Option<Target> {
     if needs_files
         && let Ok(selected) = session.app().await
-        && let Ok(app) = get(session, selected).await
+        && let Ok(App { name: app, .. }) = session.get_app(selected, false).await
         && session.current_build(&app).await.ok()?.is_none()
     {
         return Some(Target { app, is_new: false });
@@ -88,16 +88,9 @@ async fn target(session: &mut Session, directory: &Path, needs_files: bool) -> O
         .ok()?
         .or_else(|| default_name(directory));
     let app = app.filter(|name| is_app_name(name))?;
-    let is_new = get(session, app.clone()).await.err()?.exit == Exit::NotFound;
+    let is_new = session.get_app(app.clone(), false).await.err()?.exit == Exit::NotFound;
     let has_environment = ["", FIRST_ENVIRONMENT].contains(&&*session.environment());
     (is_new && has_environment).then_some(Target { app, is_new })
-}
-
-/// Returns the name of an app that exists. An empty `app` is the only one.
-async fn get(session: &mut Session, app: String) -> Result<String> {
-    let request = GetAppRequest { app, stale: false };
-    let response = session.read(AppsClient::get, request).await?;
-    Ok(response.app.unwrap_or_default().name)
 }
 
 fn ask(session: &mut Session, target: &Target, setup: &init::Setup) -> Result<bool> {

@@ -80,12 +80,7 @@ pub(super) fn init(session: &mut Session, options: InitArgs) -> Result {
 
 /// Writes the files and reports the problems. Returns the names of the files.
 fn apply<'a>(session: &mut Session, path: &Path, setup: &'a init::Setup) -> Result<Vec<&'a str>> {
-    if !session.console.is_json() {
-        setup
-            .warnings
-            .iter()
-            .for_each(|it| session.console.warn(it));
-    }
+    session.console.warnings(&setup.warnings);
     write_all(path, &setup.files)?;
     if let Some((name, text)) = &setup.changed {
         replace(&path.join(name), text)?;

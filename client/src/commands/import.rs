@@ -25,7 +25,7 @@ use crate::session::Session;
 const CHUNK_BYTES: u64 = 256 * 1024;
 
 pub(super) async fn app(session: &mut Session, options: AppImport) -> Result {
-    let input = open(session, options.file)?;
+    let input = open(session, options.file, no_export)?;
     // Not the app of the working directory, which is usually another one.
     let name = options.name.or_else(|| session.explicit_app());
     let response = send(session, ExportKind::App, name.unwrap_or_default(), input).await?;
@@ -64,7 +64,7 @@ pub(super) async fn app(session: &mut Session, options: AppImport) -> Result {
 
 pub(super) async fn build(session: &mut Session, options: BuildImport) -> Result {
     session.console.id_only = options.id;
-    let input = open(session, options.file)?;
+    let input = open(session, options.file, no_export)?;
     let app = session.app().await?;
     let response = send(session, ExportKind::Build, app, input).await?;
     let mut receipt = response.receipt.unwrap_or_default();
@@ -85,15 +85,23 @@ fn document(receipt: &Receipt, build_id: &str) -> serde_json::Value {
     })
 }
 
-fn open(session: &mut Session, path: Option<PathBuf>) -> Result<Box<dyn Read + Send>> {
+fn no_export() -> Failure {
+    Failure::usage("no export to import").hint("add --file FILE, or pipe an export to this command")
+}
+
+/// Opens a file, or standard input. Fails with `missing` if that is a terminal.
+pub(super) fn open(
+    session: &mut Session,
+    path: Option<PathBuf>,
+    missing: fn() -> Failure,
+) -> Result<Box<dyn Read + Send>> {
     match path.filter(|it| it.as_os_str() != "-") {
         Some(path) => {
             let path = session.invocation.directory.join(path);
             let file = File::open(&path).map_err(|error| Failure::unreadable(&path, &error))?;
             Ok(Box::new(file))
         }
-        None if session.console.stdin_is_terminal => Err(Failure::usage("no export to import")
-            .hint("add --file FILE, or pipe an export to this command")),
+        None if session.console.stdin_is_terminal => Err(missing()),
         None => Ok(Box::new(session.console.take_stdin())),
     }
 }

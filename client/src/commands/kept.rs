@@ -8,6 +8,7 @@ use fleet_proto::v1::{
     DescribeEnvironmentRequest, KeptData, KeptReason, KeptType, ListKeptRequest, ListKeptResponse,
     PurgeKeptRequest, RestoreKeptRequest,
 };
+use itertools::Itertools as _;
 
 use super::receipt;
 use crate::args::KeptVerb;
@@ -33,14 +34,18 @@ pub(super) async fn run(session: &mut Session, verb: KeptVerb) -> Result {
 /// to find.
 async fn list_selected(session: &mut Session) -> Result<Vec<KeptData>> {
     let app = session.explicit_app().unwrap_or_default();
-    list(session, app, session.environment()).await
+    list(session, &app, &session.environment(), session.globals.stale).await
 }
 
-async fn list(session: &mut Session, app: String, environment: String) -> Result<Vec<KeptData>> {
-    let stale = session.globals.stale;
+pub(super) async fn list(
+    session: &mut Session,
+    app: &str,
+    environment: &str,
+    stale: bool,
+) -> Result<Vec<KeptData>> {
     let request = |page_size, page_token| ListKeptRequest {
-        app: app.clone(),
-        environment: environment.clone(),
+        app: app.to_owned(),
+        environment: environment.to_owned(),
         stale,
         page_size,
         page_token,
@@ -51,7 +56,7 @@ async fn list(session: &mut Session, app: String, environment: String) -> Result
 
 /// Warns of each found volume that is not in use. Returns whether there is one.
 pub(super) async fn warn_of_found(session: &mut Session) -> Result<bool> {
-    let mut all = list(session, String::new(), String::new()).await?;
+    let mut all = list(session, "", "", session.globals.stale).await?;
     all.retain(|kept| kept.reason() == KeptReason::Found);
     for KeptData {
         app,
@@ -155,8 +160,7 @@ async fn purge(session: &mut Session, ids: Vec<u64>) -> Result {
 }
 
 fn names(all: &[KeptData]) -> String {
-    let names: Vec<_> = all.iter().map(|kept| kept.name.as_str()).collect();
-    names.join(", ")
+    all.iter().map(|kept| &kept.name).join(", ")
 }
 
 /// Prints for how long the data that a command is about to remove can be brought back.
@@ -173,7 +177,7 @@ pub(super) async fn announce(session: &mut Session) -> Result {
 
 /// Prints the kept volumes of which a node has the only copy.
 pub(super) async fn announce_only_copies(session: &mut Session, node: &str) -> Result {
-    let mut all = list(session, String::new(), String::new()).await?;
+    let mut all = list(session, "", "", session.globals.stale).await?;
     all.retain(|kept| {
         kept.nodes == [node]
             && kept.r#type() != KeptType::Snapshot

@@ -25,19 +25,14 @@ pub(super) async fn begin(session: &mut Session, name: String, to: Option<String
     session.wait_by_default();
     let result = tokio::select! {
         result = receipt::report(session, response.receipt, &message) => result,
-        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::new(
-            Exit::TimedOut,
-            "INTERRUPTED",
-            "Detached. The move continues.",
-        )),
+        Ok(()) = tokio::signal::ctrl_c() => {
+            Err(Failure::interrupted("Detached. The move continues."))
+        }
     };
     let (name, app, environment) = (quoted(&name), started.app, started.environment);
-    result.map_err(|failure| match failure.exit {
-        Exit::TimedOut => failure.hint(format!(
-            "to follow it: fleet volumes move {name} --to {to} -a {app} -e {environment}"
-        )),
-        _ => failure,
-    })
+    let hint =
+        format!("to follow it: fleet volumes move {name} --to {to} -a {app} -e {environment}");
+    result.map_err(|failure| failure.hint_for(Exit::TimedOut, hint))
 }
 
 pub(super) async fn cancel(session: &mut Session, name: String) -> Result {

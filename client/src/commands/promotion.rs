@@ -2,14 +2,12 @@
 //! `deploy` and `env set --promote`.
 
 use fleet_proto::v1::releases_client::ReleasesClient;
-use fleet_proto::v1::{
-    Environment, PromoteRequest, PromoteResponse, Receipt, WaitGoal, WaitTarget,
-};
+use fleet_proto::v1::{Environment, PromoteRequest, Receipt, WaitGoal, WaitTarget};
 
 use super::environment::description;
 use super::pending::{self, Base};
 use super::receipt::print_notices;
-use super::rename::{self, Answer};
+use super::rename::write_or_offer;
 use crate::args::PromoteOptions;
 use crate::connection::request_id;
 use crate::exit::Exit;
@@ -28,16 +26,19 @@ pub(super) async fn promote(
     canary: Option<fleet_proto::v1::CanarySteps>,
     verbose: bool,
 ) -> Result<PromotionView> {
-    let request = PromoteRequest {
+    let (app, environment) = (session.app().await?, session.environment());
+    let request = |start_empty| PromoteRequest {
         request_id: request_id(),
-        app: session.app().await?,
-        environment: session.environment(),
+        app: app.clone(),
+        environment: environment.clone(),
         release: release.clone(),
         force: options.force,
-        canary,
-        start_empty: options.start_empty,
+        canary: canary.clone(),
+        start_empty,
     };
-    let response = match (start(session, request).await, base) {
+    let method = ReleasesClient::promote;
+    let result = write_or_offer(session, &environment, method, options.start_empty, request);
+    let response = match (result.await, base) {
         (Err(failure), Some(base)) => {
             return Err(pending::withdraw(session, &base, &release, failure).await);
         }
@@ -51,17 +52,6 @@ pub(super) async fn promote(
     // `attached` means that this promotion was already in progress.
     let view = PromotionView::started(&receipt, response.attached);
     follow(session, receipt, view, verbose).await
-}
-
-async fn start(session: &mut Session, mut request: PromoteRequest) -> Result<PromoteResponse> {
-    let result = session
-        .write(ReleasesClient::promote, request.clone())
-        .await;
-    let Some(answer) = rename::offer(session, &request.environment, &result).await? else {
-        return result;
-    };
-    (request.request_id, request.start_empty) = (request_id(), answer == Answer::StartEmpty);
-    session.write(ReleasesClient::promote, request).await
 }
 
 /// Asks whether to continue, unless `removals`, a sentence from the cluster, is empty.

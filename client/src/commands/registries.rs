@@ -35,11 +35,7 @@ async fn add(session: &mut Session, options: RegistryAdd) -> Result {
         Some(file) => docker_config::logins(&session.invocation, file.as_deref(), &mut notices)?,
         None => vec![request(session, options)?],
     };
-    if !session.console.is_json() {
-        for warning in &notices {
-            session.console.warn(warning);
-        }
-    }
+    session.console.warnings(&notices);
     let mut added = Vec::new();
     for mut request in requests {
         request.request_id = request_id();

@@ -9,7 +9,7 @@ use fleet_proto::v1::{
 use super::pending;
 use super::promotion;
 use super::receipt::always_print_notices;
-use super::rename::{self, Answer};
+use super::rename::write_or_offer;
 use crate::args::{CreateFrom, PromoteOptions, ReleasesVerb};
 use crate::connection::request_id;
 use crate::failure::Result;
@@ -102,21 +102,17 @@ async fn manifest(session: &mut Session, release: String) -> Result {
 
 /// Promotes a copy of an earlier release, or reverses a running promotion that is replacing it.
 async fn rollback(session: &mut Session, release: String, options: PromoteOptions) -> Result {
-    let mut request = RollbackRequest {
+    let (app, environment) = (session.app().await?, session.environment());
+    let request = |start_empty| RollbackRequest {
         request_id: request_id(),
-        app: session.app().await?,
-        environment: session.environment(),
-        release,
-        start_empty: options.start_empty,
+        app: app.clone(),
+        environment: environment.clone(),
+        release: release.clone(),
+        start_empty,
     };
-    let mut result = session
-        .write(ReleasesClient::rollback, request.clone())
-        .await;
-    if let Some(answer) = rename::offer(session, &request.environment, &result).await? {
-        (request.request_id, request.start_empty) = (request_id(), answer == Answer::StartEmpty);
-        result = session.write(ReleasesClient::rollback, request).await;
-    }
-    let response = result?;
+    let method = ReleasesClient::rollback;
+    let result = write_or_offer(session, &environment, method, options.start_empty, request);
+    let response = result.await?;
     let receipt = response.receipt.unwrap_or_default();
     let (source, copy) = (response.source_id, receipt.release_id.clone());
     session

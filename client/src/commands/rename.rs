@@ -7,7 +7,7 @@ use fleet_proto::v1::{ErrorAction, Receipt, RenameResourceRequest, RenameVolumeR
 
 use super::receipt;
 use crate::args::RenameArgs;
-use crate::connection::request_id;
+use crate::connection::{Method, request_id};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::session::Session;
@@ -16,12 +16,6 @@ use crate::session::Session;
 pub(super) enum Subject {
     Resource,
     Volume,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Answer {
-    Renamed,
-    StartEmpty,
 }
 
 pub(super) async fn run(session: &mut Session, subject: Subject, names: RenameArgs) -> Result {
@@ -76,21 +70,32 @@ async fn rename(
     })
 }
 
-/// If `result` is the refusal of an empty start and there is a terminal, asks what to do, and
-/// renames the data if the user wants that. The caller then repeats its request.
-pub(super) async fn offer<T>(
+/// Sends a request that starts a release. If the cluster refuses an empty start and there is a
+/// terminal, asks what to do, and sends another one.
+///
+/// `request` receives the value of `start_empty`, and must make a new request id.
+pub(super) async fn write_or_offer<C, Q: Clone, A>(
     session: &mut Session,
     environment: &str,
-    result: &Result<T>,
-) -> Result<Option<Answer>> {
-    let failure = match result {
-        Err(failure) if session.may_ask() && failure.reason == "EMPTY_START" => failure,
-        _ => return Ok(None),
-    };
+    method: impl Method<C, Q, A> + Copy,
+    start_empty: bool,
+    request: impl Fn(bool) -> Q,
+) -> Result<A> {
+    match session.write(method, request(start_empty)).await {
+        Err(refusal) if session.may_ask() && refusal.reason == "EMPTY_START" => {
+            let start_empty = offer(session, environment, refusal).await?;
+            session.write(method, request(start_empty)).await
+        }
+        result => result,
+    }
+}
+
+/// Renames the data if the user wants that. Returns whether the user wants an empty start instead.
+async fn offer(session: &mut Session, environment: &str, failure: Failure) -> Result<bool> {
     let renames = Vec::from_iter(failure.actions.iter().filter_map(as_rename));
     // Version 0.5.0 describes renames only in words. Do not offer to start empty as the only way.
     if renames.len() < failure.candidates.len() {
-        return Ok(None);
+        return Err(failure);
     }
     session.console.warn(&failure.message);
     session.console.eprint(match renames.is_empty() {
@@ -98,12 +103,12 @@ pub(super) async fn offer<T>(
         false => "Type \"rename\" to keep using the data, or \"empty\" to start without it: ",
     });
     match session.console.read_line()?.trim() {
-        "empty" => return Ok(Some(Answer::StartEmpty)),
+        "empty" => return Ok(true),
         "rename" if !renames.is_empty() => {}
         _ => {
             let message = "not confirmed: the release was not started";
             return Err(Failure {
-                hint: failure.hint.clone(),
+                hint: failure.hint,
                 ..Failure::new(Exit::Failed, "NOT_CONFIRMED", message)
             });
         }
@@ -113,7 +118,7 @@ pub(super) async fn offer<T>(
         session.console.line(&done(subject, &names))?;
         receipt::print_notices(session, &receipt.unwrap_or_default());
     }
-    Ok(Some(Answer::Renamed))
+    Ok(false)
 }
 
 fn as_rename(action: &ErrorAction) -> Option<(Subject, RenameArgs)> {

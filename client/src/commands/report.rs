@@ -1,8 +1,8 @@
 //! `fleet report usage`.
 
 use fleet_proto::v1::{
-    DescribeEnvironmentRequest, GetAppRequest, SendNotificationRequest, apps_client::AppsClient,
-    environments_client::EnvironmentsClient, notifications_client::NotificationsClient,
+    DescribeEnvironmentRequest, SendNotificationRequest, environments_client::EnvironmentsClient,
+    notifications_client::NotificationsClient,
 };
 
 use super::receipt;
@@ -14,15 +14,8 @@ use crate::view::UsageView;
 
 pub(super) async fn run(session: &mut Session, ReportVerb::Usage { mode }: ReportVerb) -> Result {
     let stale = session.globals.stale;
-    let request = GetAppRequest {
-        app: session.app().await?,
-        stale,
-    };
-    let app = session
-        .read(AppsClient::get, request)
-        .await?
-        .app
-        .unwrap_or_default();
+    let name = session.app().await?;
+    let app = session.get_app(name, stale).await?;
     let mut view = UsageView::default();
     for environment in session
         .globals

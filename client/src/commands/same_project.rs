@@ -4,8 +4,6 @@ use std::path::Path;
 
 use fleet_manifest::Report;
 use fleet_package::{Inputs, Source};
-use fleet_proto::v1::GetAppRequest;
-use fleet_proto::v1::apps_client::AppsClient;
 
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -27,12 +25,7 @@ pub(super) async fn check(
     let Some(running) = current.filter(|build| !build.loaded_in.is_empty()) else {
         return Ok(None);
     };
-    let request = GetAppRequest {
-        app: app.to_owned(),
-        stale: false,
-    };
-    let response = session.read(AppsClient::get, request).await?;
-    let app = response.app.unwrap_or_default().name;
+    let app = session.get_app(app.to_owned(), false).await?.name;
     let old = fleet_manifest::report("fleet.yml", &running.manifest);
     let new = fleet_manifest::report(&inputs.manifest_path, &inputs.manifest);
     let has_commit = matches!(

@@ -1,7 +1,5 @@
 //! The scope of a grant, token, channel or filter.
 
-use fleet_proto::v1::{GetAppRequest, apps_client::AppsClient};
-
 use crate::failure::{Failure, Result};
 use crate::session::Session;
 
@@ -20,15 +18,8 @@ pub(super) async fn optional(session: &mut Session, named: Option<String>) -> Re
         (Some(_), ..) => Err(Failure::usage("give either a scope, or -a and -e")),
         (None, Some(app), Some(environment)) => Ok(format!("{app}/{environment}")),
         (None, None, Some(environment)) => {
-            let request = GetAppRequest {
-                app: session.app().await?,
-                stale: session.globals.stale,
-            };
-            let app = session
-                .read(AppsClient::get, request)
-                .await?
-                .app
-                .unwrap_or_default();
+            let name = session.app().await?;
+            let app = session.get_app(name, session.globals.stale).await?;
             Ok(format!("{}/{environment}", app.name))
         }
     }

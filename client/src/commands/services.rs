@@ -10,7 +10,7 @@ use fleet_proto::v1::{
 use super::receipt;
 use crate::args::{ScaleArgs, ScaleTarget, ServiceVerb};
 use crate::connection::request_id;
-use crate::failure::{Failure, Result, target_flags};
+use crate::failure::{Failure, Result, fail_if_any, target_flags};
 use crate::session::Session;
 use crate::view::ServiceList;
 
@@ -115,10 +115,7 @@ fn check_counts(response: &ListServicesResponse, targets: &[&ScaleTarget]) -> Re
     };
     let checked = targets.iter().enumerate().map(check);
     let problems: Vec<_> = checked.filter_map(Result::err).collect();
-    match problems.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::combine(&problems)),
-    }
+    fail_if_any(&problems)
 }
 
 pub(super) async fn restart(session: &mut Session, service: Option<String>) -> Result {

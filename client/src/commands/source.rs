@@ -13,6 +13,7 @@ use fleet_proto::v1::{
     BuildOptions, BuildProblem, CheckBuildRequest, CheckBuildResponse, CreateBuildRequest,
     GetManifestFilesResponse, UploadedImage, build_options,
 };
+use itertools::Itertools as _;
 
 use self::variables::Import;
 use super::pending::{self, Base, Change};
@@ -167,17 +168,14 @@ async fn choose(
         let prepared = variables::prepare(session, local, choice, dry_run, report).await?;
         (import, options.variables) = (prepared.0, Some(prepared.1));
     } else if choice == Some(true) {
-        let files = Vec::from_iter(
-            options
-                .manifests
-                .iter()
-                .map(|it| format!(", and found none in {it}")),
+        let files = options.manifests.iter();
+        let files = files
+            .map(|file| format!(", and found none in {file}"))
+            .join("");
+        return Err(
+            Failure::usage(format!("--import-env needs a Compose file{files}"))
+                .hint("import a file with: fleet env set < .env"),
         );
-        return Err(Failure::usage(format!(
-            "--import-env needs a Compose file{}",
-            files.concat()
-        ))
-        .hint("import a file with: fleet env set < .env"));
     }
     Ok(Choices {
         root,
@@ -388,10 +386,7 @@ fn print_report(session: &mut Session, report: Report) -> Vec<String> {
     if session.console.is_json() {
         return [report.warnings, report.notes].concat();
     }
-    for (label, texts) in [("warning", report.warnings), ("note", report.notes)] {
-        for text in texts {
-            session.console.eprintln(&format!("{label}: {text}"));
-        }
-    }
+    session.console.warnings(&report.warnings);
+    session.console.notes(&report.notes);
     Vec::new()
 }

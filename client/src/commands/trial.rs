@@ -93,8 +93,8 @@ pub(super) async fn run(
     for line in plan.lines(checks.dry_run) {
         session.console.line(&line)?;
     }
-    if checks.dry_run && !session.console.is_json() {
-        plan.warnings.iter().for_each(|it| session.console.warn(it));
+    if checks.dry_run {
+        session.console.warnings(&plan.warnings);
     }
     if !plan.obstacles.is_empty() {
         session.console.print_json(&plan)?;

@@ -1,9 +1,9 @@
 //! Keeps a context working while servers and CAs come and go.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use fleet_proto::v1::{WhoAmIRequest, users_client::UsersClient};
+use itertools::Itertools as _;
 
 use super::file::{Context, ContextsFile};
 use crate::connection::{Connection, Target};
@@ -75,9 +75,7 @@ fn merged(stored: &[String], answered: usize, current: &[String]) -> Vec<String>
 
 /// Keeps the order, and leaves out repeats.
 pub(crate) fn joined<const N: usize>(lists: [Vec<String>; N]) -> Vec<String> {
-    let mut seen = BTreeSet::new();
-    let all = lists.into_iter().flatten();
-    all.filter(|it| seen.insert(it.clone())).collect()
+    lists.into_iter().flatten().unique().collect()
 }
 
 #[cfg(test)]

@@ -116,18 +116,16 @@ impl Line {
         self.positionals.first() == Some(&0)
     }
 
-    /// Removes the last positional if it is `word` in any case, and returns whether it was.
+    /// Removes the last positional if it is `word` in any case, and returns whether it was. A word
+    /// after `--` is meant literally, and stays.
     pub(super) fn take_last(&mut self, word: &str) -> bool {
-        let last = self.positionals.last().copied();
-        self.take(last.filter(|&index| self.tokens[index].eq_ignore_ascii_case(word)))
-    }
-
-    /// Removes a token, unless it follows `--` and so is meant literally.
-    fn take(&mut self, index: Option<usize>) -> bool {
-        let is_literal = |index: usize| self.tokens[..index].iter().any(|it| it == "--");
-        let Some(index) = index.filter(|&index| !is_literal(index)) else {
+        let Some(&index) = self.positionals.last() else {
             return false;
         };
+        let is_literal = self.tokens[..index].iter().any(|token| token == "--");
+        if is_literal || !self.tokens[index].eq_ignore_ascii_case(word) {
+            return false;
+        }
         self.tokens.remove(index);
         *self = Self::new(std::mem::take(&mut self.tokens));
         true

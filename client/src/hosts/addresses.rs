@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use itertools::Itertools as _;
+
 use super::facts::{Facts, SETTINGS_FILE};
 use super::ports;
 use crate::failure::Result;
@@ -113,13 +115,12 @@ impl<'a> Candidates<'a> {
             .or(listen.map(|it| it.to_string()))
             .or(facts.identity.as_ref().map(|_| "127.0.0.1:7400".to_owned()))
             .and_then(|it| Probe::of_node(&it));
-        let mut seen = BTreeSet::new();
         let hosts = fixed.iter().map(|it| it.host.clone());
         let hosts = hosts.chain(ips.iter().map(IpAddr::to_string));
         Self {
             facts,
             greeting,
-            hosts: hosts.filter(|it| seen.insert(it.clone())).collect(),
+            hosts: hosts.unique().collect(),
             port: fixed.as_ref().map_or(facts.api_port(), |it| it.port),
             is_fixed: fixed.is_some(),
             needs_public: fixed.is_none() && control.is_some_and(|it| !is_private(it)),

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use itertools::Itertools as _;
 
 use super::remote::Remote;
-use crate::failure::{Failure, Result};
+use crate::failure::{Result, fail_if_any};
 use crate::output::Console;
 
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
@@ -54,15 +55,7 @@ pub(super) async fn on_each<'a, Input, T, F: Future<Output = Result<T>>>(
 
 /// Returns all values, or one failure that lists the problems of all hosts.
 pub(super) fn all<T>(results: impl IntoIterator<Item = Result<T>>) -> Result<Vec<T>> {
-    let (mut values, mut problems) = (Vec::new(), Vec::new());
-    for result in results {
-        match result {
-            Ok(value) => values.push(value),
-            Err(problem) => problems.push(problem),
-        }
-    }
-    match problems.is_empty() {
-        true => Ok(values),
-        false => Err(Failure::combine(&problems)),
-    }
+    let (values, problems): (Vec<_>, Vec<_>) = results.into_iter().partition_result();
+    fail_if_any(&problems)?;
+    Ok(values)
 }

@@ -5,13 +5,15 @@ use std::fmt::Display;
 use std::io::{self, Read, Write};
 
 use fleet_manifest::text;
+use indicatif::ProgressBar;
 use serde::Serialize;
 
-use super::echo::EchoOff;
+use super::bar::progress_bar;
 use super::escape::escape;
 use super::json::to_json;
 use super::shared::share;
 use super::task::Tasks;
+use super::terminal_mode::TerminalMode;
 use crate::args::Format;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -76,6 +78,15 @@ impl Console {
         self.stderr_is_terminal && !self.is_json()
     }
 
+    /// Returns a bar for a transfer, which is hidden unless [`Console::is_interactive`].
+    pub(crate) fn progress_bar(&self, size: Option<u64>) -> ProgressBar {
+        if self.is_interactive() {
+            progress_bar(size)
+        } else {
+            ProgressBar::hidden()
+        }
+    }
+
     /// Shows a task that may take long, until [`Console::end_task`] is called.
     pub(crate) fn begin_task(&mut self, text: &str) {
         if self.is_json() {
@@ -101,6 +112,12 @@ impl Console {
         if let Some(tasks) = &self.tasks {
             tasks.set_wait_reason(reason);
         }
+    }
+
+    /// Shows `lines` as the details of the current task, and the first as the reason why it waits.
+    pub(crate) fn task_progress(&self, lines: &[String]) {
+        self.task_details(lines);
+        self.set_task_wait_reason(lines.first().cloned());
     }
 
     pub(crate) fn end_task(&mut self, result: &str) {
@@ -233,6 +250,13 @@ impl Console {
         }
     }
 
+    /// Prints the warnings of a result, unless they are part of its JSON.
+    pub(crate) fn warnings(&mut self, warnings: &[String]) {
+        if !self.is_json() {
+            warnings.iter().for_each(|warning| self.warn(warning));
+        }
+    }
+
     /// Reports that a list has more rows than `--limit` allows.
     pub(crate) fn note_limit(&mut self, limit: u32) {
         self.eprintln(&format!(
@@ -337,13 +361,9 @@ impl Console {
         Ok(decode(&bytes)?.trim_end_matches('\r').to_owned())
     }
 
-    /// Prompts for a password on the terminal, without echo.
-    pub(crate) fn read_password(&mut self) -> Result<String> {
-        self.read_hidden("Password: ")
-    }
-
+    /// Prompts for a secret on the terminal, without echo.
     pub(crate) fn read_hidden(&mut self, prompt: &str) -> Result<String> {
-        let _echo_off = EchoOff::begin();
+        let _echo_off = TerminalMode::without_echo();
         self.eprint(prompt);
         let line = self.read_line();
         self.eprintln("");

@@ -8,7 +8,7 @@ use super::bundle::Bundle;
 use super::input;
 use crate::args::CertificateAdd;
 use crate::failure::{Failure, Result};
-use crate::output::EchoOff;
+use crate::output::TerminalMode;
 use crate::session::Session;
 
 /// The certificate, chain and key in PEM format. The cluster validates their content.
@@ -83,7 +83,7 @@ fn prompt(session: &mut Session) -> Result<Bundle> {
     };
     let mut text = prompt_for("Certificate")? + "\n" + &prompt_for("Chain (may be empty)")? + "\n";
     if !text.contains("PRIVATE KEY-----") {
-        let _echo_off = EchoOff::begin();
+        let _echo_off = TerminalMode::without_echo();
         text += &prompt_for("Private key (it is not shown)")?;
     }
     input::parse(session, None, text.into_bytes(), None)

@@ -120,7 +120,7 @@ fn password(session: &mut Session, file: Option<&Path>) -> Result<Option<String>
     let text = match file {
         Some(path) if path == Path::new("-") => session.console.read_all()?,
         Some(path) => read_text(&session.invocation.directory.join(path), MAX_BYTES)?,
-        None if session.console.stdin_is_terminal => session.console.read_password()?,
+        None if session.console.stdin_is_terminal => session.console.read_hidden("Password: ")?,
         None => return Ok(None),
     };
     let first_line = text.lines().next();

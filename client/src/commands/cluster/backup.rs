@@ -17,9 +17,8 @@ use super::backup_file::{self, Writer};
 use super::{drill, offsite, verify};
 use crate::args::{BackupArgs, BackupInterval, BackupVerb};
 use crate::connection::{Next, request_id};
-use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::output::{PartialFile, progress_bar};
+use crate::output::PartialFile;
 use crate::session::Session;
 use crate::view::{BackupList, BackupView, CoverageView};
 
@@ -59,27 +58,21 @@ async fn create_backup(
     let connection = session.connection().await?;
     let path = session.invocation.directory.join(file);
     let mut download = Download::new(&path, key)?;
-    let bar = session.console.is_interactive().then(|| progress_bar(None));
+    let bar = session.console.progress_bar(None);
     let receive = |_: &mut _, message| {
         let next = download.receive(message)?;
-        if let Some(bar) = &bar {
-            bar.set_position(download.bytes);
-        }
+        bar.set_position(download.bytes);
         Ok(next)
     };
     let request = BackupRequest { with_artefacts };
     let result = tokio::select! {
         result = connection.follow(ClusterClient::backup, request, receive) => result,
         // Handle SIGINT, whose default action would leave a temporary file with secrets behind.
-        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::new(
-            Exit::TimedOut,
-            "INTERRUPTED",
-            "interrupted; no backup was written",
-        )),
+        Ok(()) = tokio::signal::ctrl_c() => {
+            Err(Failure::interrupted("interrupted; no backup was written"))
+        }
     };
-    if let Some(bar) = bar {
-        bar.finish_and_clear();
-    }
+    bar.finish_and_clear();
     let (head, tail) = result?;
     download.file.publish()?;
     let view = BackupView::new(&path, &head, &tail);

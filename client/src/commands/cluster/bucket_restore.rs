@@ -88,7 +88,8 @@ async fn download(
                     let task = format!("Downloading {} ({total})", progress.backup);
                     session.console.begin_task(&task);
                 }
-                show(session, vec![format!("{} of {total}", HumanBytes(done))]);
+                let detail = format!("{} of {total}", HumanBytes(done));
+                session.console.task_progress(&[detail]);
             }
             Ok(Some(Some(Part::Result(result)))) => break Ok(result),
             Ok(Some(None)) => {}
@@ -108,13 +109,6 @@ async fn download(
         }
     }
     result
-}
-
-fn show(session: &Session, lines: Vec<String>) {
-    session.console.task_details(&lines);
-    session
-        .console
-        .set_task_wait_reason(lines.into_iter().next());
 }
 
 fn target(founded: InitResponse) -> Target {
@@ -147,7 +141,7 @@ async fn load(session: &mut Session, view: &mut BucketRestoreView) -> Result {
         {
             break Err(Failure::timed_out("the cluster is still loading its data").hint(REPEAT));
         }
-        show(session, loading);
+        session.console.task_progress(&loading);
         sleep(POLL_INTERVAL).await;
     };
     let is_done = result.is_ok() && view.has_all_data();

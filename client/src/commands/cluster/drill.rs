@@ -83,8 +83,7 @@ async fn wait(session: &mut Session) -> Result<Drills> {
                 .begin_task("Restoring all data from the bucket into temporary places");
         }
         let progress = DrillsView::from(&drills).progress();
-        session.console.task_details(progress.as_slice());
-        session.console.set_task_wait_reason(progress);
+        session.console.task_progress(progress.as_slice());
         sleep(POLL_INTERVAL).await;
     }
 }

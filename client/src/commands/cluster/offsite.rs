@@ -196,8 +196,7 @@ async fn wait(
             console.end_task("OK");
             console.begin_task(task);
         }
-        console.task_details(std::slice::from_ref(&detail));
-        console.set_task_wait_reason(Some(detail));
+        console.task_progress(&[detail]);
         Ok(if progress.backup.is_some() {
             Next::Stop(progress)
         } else {
@@ -213,10 +212,8 @@ async fn wait(
         result = watch => result,
         Ok(()) = tokio::signal::ctrl_c() => Err(Failure::timed_out("detached; the backup continues")),
     };
-    let last = result.map_err(|failure| match failure.exit {
-        Exit::TimedOut => failure.hint("for its result: fleet cluster backup bucket"),
-        _ => failure,
-    })?;
+    let hint = "for its result: fleet cluster backup bucket";
+    let last = result.map_err(|failure| failure.hint_for(Exit::TimedOut, hint))?;
     session.console.end_task("OK");
     let coverage = last.backup.iter().flat_map(|backup| &backup.coverage);
     for data in coverage.flat_map(|coverage| &coverage.data) {

@@ -15,7 +15,6 @@ use crate::commands::kept;
 use crate::connection::request_id;
 use crate::failure::{Failure, Result};
 use crate::local_file;
-use crate::output::progress_bar;
 use crate::session::Session;
 use crate::view::{CoverageView, RecoveredView, RestoredView};
 
@@ -33,25 +32,17 @@ pub(super) async fn restore(
     let file = std::fs::File::open(&path).map_err(unreadable)?;
     let size = file.metadata().map_err(unreadable)?.len();
     let file = super::backup_file::reader(session, file, key_file)?;
-    let has_bar = session.console.is_interactive();
-    let bar = has_bar.then(|| progress_bar(Some(size)));
+    let bar = session.console.progress_bar(Some(size));
     let head = Part::Head(RestoreHead {
         name: name.unwrap_or_default(),
     });
-    let progress = bar.clone();
     // A read error ends the stream early, and the daemon rejects the incomplete backup.
-    let chunks = local_file::chunks(file).map(move |chunk| {
-        if let Some(progress) = &progress {
-            progress.inc(chunk.len() as u64);
-        }
-        request(Part::Chunk(chunk.into()))
-    });
+    let chunks = local_file::chunks(bar.wrap_read(file));
+    let chunks = chunks.map(|chunk| request(Part::Chunk(chunk.into())));
     let daemon = session.daemon().await?;
     let parts = stream::iter([request(head)]).chain(chunks).boxed();
     let response = daemon.call(LocalClient::restore, parts).await;
-    if let Some(bar) = bar {
-        bar.finish_and_clear();
-    }
+    bar.finish_and_clear();
     let view = RestoredView::from(&response?);
     let now_ms = session.invocation.now_ms;
     session.console.print(&view, |view| view.text(now_ms))?;

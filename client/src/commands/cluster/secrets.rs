@@ -79,11 +79,7 @@ fn report(
     let mut block = Block::default();
     block.optional_row("operator token", &token);
     block.optional_row("ca fingerprint", &fingerprint);
-    let text = if block.is_empty() {
-        String::new()
-    } else {
-        block.render_plain()
-    };
+    let text = block.render_plain();
     let view =
         json!({"operator_token": token, "ca_fingerprint": fingerprint, "notices": receipt.notices});
     session

@@ -3,6 +3,7 @@
 
 use std::io;
 use std::process::Stdio;
+use std::time::Duration;
 
 use fleet_proto::internal::VerifyProgress;
 use fleet_proto::v1::{BackupSource, BackupSummary};
@@ -26,13 +27,10 @@ pub(super) async fn run(session: &mut Session, url: &str, args: BackupSourceArgs
     session
         .console
         .begin_task("Reading and checking the backup");
-    let verified = verify(session, &source);
-    let summary = match session.globals.timeout {
-        Some(limit) => tokio::time::timeout(limit, verified)
-            .await
-            .map_err(|_| Failure::timed_out("the verification did not end in time"))?,
-        None => verified.await,
-    };
+    let limit = session.globals.timeout.unwrap_or(Duration::MAX);
+    let verified = tokio::time::timeout(limit, verify(session, &source)).await;
+    let summary =
+        verified.map_err(|_| Failure::timed_out("the verification did not end in time"))?;
     let view = OffsiteBackupView::new(summary?, None);
     session
         .console
@@ -72,8 +70,7 @@ async fn verify(session: &Session, source: &BackupSource) -> Result<BackupSummar
         }
         let (done, all) = (progress.read_bytes, progress.total_bytes);
         let detail = format!("{} of {}", HumanBytes(done.min(all)), HumanBytes(all));
-        session.console.task_details(std::slice::from_ref(&detail));
-        session.console.set_task_wait_reason(Some(detail));
+        session.console.task_progress(&[detail]);
     }
     let errors = child
         .wait_with_output()

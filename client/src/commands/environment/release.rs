@@ -7,7 +7,7 @@ use fleet_proto::v1::{
 };
 
 use crate::args::UnloadArgs;
-use crate::commands::rename::{self, Answer};
+use crate::commands::rename::write_or_offer;
 use crate::commands::{log, receipt};
 use crate::connection::request_id;
 use crate::failure::Result;
@@ -26,27 +26,23 @@ pub(super) async fn load(
     release: String,
     start_empty: bool,
 ) -> Result {
-    let mut request = LoadRequest {
+    let app = session.app().await?;
+    let request = |start_empty| LoadRequest {
         request_id: request_id(),
-        app: session.app().await?,
-        environment,
-        release,
+        app: app.clone(),
+        environment: environment.clone(),
+        release: release.clone(),
         start_empty,
     };
+    let method = EnvironmentsClient::load;
+    let result = write_or_offer(session, &environment, method, start_empty, request).await;
     let wait_target = WaitTarget {
         goal: WaitGoal::Loaded.into(),
-        app: request.app.clone(),
-        environment: request.environment.clone(),
-        release: request.release.clone(),
+        app,
+        environment,
+        release,
         ..WaitTarget::default()
     };
-    let mut result = session
-        .write(EnvironmentsClient::load, request.clone())
-        .await;
-    if let Some(answer) = rename::offer(session, &request.environment, &result).await? {
-        (request.request_id, request.start_empty) = (request_id(), answer == Answer::StartEmpty);
-        result = session.write(EnvironmentsClient::load, request).await;
-    }
     let receipt = accept_already_done(session, result, "ALREADY_LOADED", Some(wait_target))?;
     report_at_once(session, receipt, "loaded into").await
 }

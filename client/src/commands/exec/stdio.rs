@@ -11,11 +11,11 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::pipe::{self, QUEUE_LENGTH, RemoteInput};
-use super::tty::{self, Escape, RawMode};
+use super::tty::{self, Escape};
 use super::{CLOSE_TIMEOUT, close, exit_with, signals, time_limit};
 use crate::connection::ExecTransport;
 use crate::failure::{Failure, Result};
-use crate::output::Console;
+use crate::output::{Console, TerminalMode};
 
 const SIGNALS: [Signal; 7] = [
     Signal::HUP,
@@ -37,7 +37,7 @@ pub(super) async fn run(
     let has_terminal = client.has_terminal();
     let mut signals = signals::catch(&SIGNALS)?;
     let raw_mode = (has_terminal && console.stdin_is_terminal)
-        .then(RawMode::enter)
+        .then(TerminalMode::raw)
         .flatten();
     let escape = raw_mode.as_ref().map(|_| Escape::LineStart);
 

@@ -1,14 +1,12 @@
 //! Runs a command that reads or writes a large stream, such as a dump, and shows its progress.
 
 use std::io::{self, Read, Write};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use fleet_exec::client::Streams;
 use fleet_proto::v1::SessionCommand;
 use futures::StreamExt as _;
-use indicatif::HumanBytes;
+use indicatif::{HumanBytes, ProgressBar};
 use tokio::sync::mpsc;
 
 use super::pipe::{self, QUEUE_LENGTH, RemoteInput, StderrTail};
@@ -40,11 +38,10 @@ pub(crate) async fn run(
         Some(signal) = signals.next() => return Err(signals::ended_by(signal)),
     };
 
-    let bytes = Arc::new(AtomicU64::new(0));
-    let (source, destination) = (
-        CountingStream(source, bytes.clone()),
-        CountingStream(destination, bytes.clone()),
-    );
+    // One counter for each direction, because two threads that share one can lose an update.
+    let (sent, received) = (ProgressBar::hidden(), ProgressBar::hidden());
+    let (source, destination) = (sent.wrap_read(source), received.wrap_write(destination));
+    let bytes = || sent.position() + received.position();
     let (to_input, input) = mpsc::channel(QUEUE_LENGTH);
     let (output, from_output) = mpsc::channel(QUEUE_LENGTH);
     let remote = RemoteInput(to_input.clone());
@@ -61,7 +58,7 @@ pub(crate) async fn run(
         Ok(Err(failure)) = reader => Err(failure),
         Some(signal) = signals.next() => Err(signals::ended_by(signal)),
         failure = time_limit(limit) => Err(failure),
-        never = show_progress(&session.console, &bytes) => match never {},
+        never = show_progress(&session.console, bytes) => match never {},
     };
     close(client, matches!(result, Ok((Ok(_), _)))).await;
 
@@ -74,42 +71,17 @@ pub(crate) async fn run(
             for line in warnings.lines() {
                 session.console.warn(line);
             }
-            Ok(bytes.load(Ordering::Relaxed))
+            Ok(bytes())
         }
         (code, text) if text.is_empty() => Err(Failure::failed(messages.reason(code))),
         (_, text) => Err(Failure::failed(text)),
     }
 }
 
-async fn show_progress(console: &Console, bytes: &AtomicU64) -> std::convert::Infallible {
+async fn show_progress(console: &Console, bytes: impl Fn() -> u64) -> std::convert::Infallible {
     let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
     loop {
         ticks.tick().await;
-        console.task_details(&[HumanBytes(bytes.load(Ordering::Relaxed)).to_string()]);
-    }
-}
-
-struct CountingStream<T>(T, Arc<AtomicU64>);
-
-impl<T> CountingStream<T> {
-    fn count(&self, length: usize) -> usize {
-        self.1.fetch_add(length as u64, Ordering::Relaxed);
-        length
-    }
-}
-
-impl<T: Read> Read for CountingStream<T> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.read(buffer).map(|length| self.count(length))
-    }
-}
-
-impl<T: Write> Write for CountingStream<T> {
-    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        self.0.write(data).map(|length| self.count(length))
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
+        console.task_details(&[HumanBytes(bytes()).to_string()]);
     }
 }

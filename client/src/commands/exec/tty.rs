@@ -4,7 +4,7 @@ use std::io::{stdin, stdout};
 
 use fleet_exec::client::Input;
 use fleet_proto::v1::TerminalSize;
-use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
+use rustix::termios::tcgetwinsize;
 
 fn rows_and_columns() -> (u16, u16) {
     match tcgetwinsize(stdout()).or_else(|_| tcgetwinsize(stdin())) {
@@ -24,25 +24,6 @@ pub(super) fn size() -> TerminalSize {
 pub(super) fn resize() -> Input {
     let (rows, columns) = rows_and_columns();
     Input::Resize { rows, columns }
-}
-
-/// Keeps the terminal in raw mode, and restores the previous mode when dropped.
-pub(super) struct RawMode(Termios);
-
-impl RawMode {
-    pub(super) fn enter() -> Option<Self> {
-        let original = tcgetattr(stdin()).ok()?;
-        let mut raw = original.clone();
-        raw.make_raw();
-        tcsetattr(stdin(), OptionalActions::Now, &raw).ok()?;
-        Some(Self(original))
-    }
-}
-
-impl Drop for RawMode {
-    fn drop(&mut self) {
-        let _ = tcsetattr(stdin(), OptionalActions::Now, &self.0);
-    }
 }
 
 /// The state of the parser that recognises `~.` at the start of a line, which disconnects as in

@@ -1,8 +1,7 @@
 //! `fleet logs`, and the stream that `log view` shares with it.
 
-use fleet_proto::v1::apps_client::AppsClient;
 use fleet_proto::v1::logs_client::LogsClient;
-use fleet_proto::v1::{GetAppRequest, LogLine, ReadLogsRequest, ReadLogsResponse, Receipt};
+use fleet_proto::v1::{LogLine, ReadLogsRequest, ReadLogsResponse, Receipt};
 
 use crate::args::LogsArgs;
 use crate::connection::Next;
@@ -84,11 +83,7 @@ pub(super) async fn print(
     request.stale = session.globals.stale;
     // Opening a stream is retried for 30 s, so make a unary call first to report an unreachable
     // cluster at once.
-    let app = GetAppRequest {
-        app: request.app.clone(),
-        stale: request.stale,
-    };
-    session.read(AppsClient::get, app).await?;
+    session.get_app(request.app.clone(), request.stale).await?;
 
     let connection = session.connection().await?;
     let mut reported_missing = Vec::new();
@@ -111,11 +106,10 @@ pub(super) async fn print(
         request.resume_token = response.resume_token;
         Ok(Next::stop_if(response.complete))
     };
-    let result = connection.follow(LogsClient::read_logs, request, receive);
-    result.await.map_err(|failure| match failure.exit {
-        Exit::TimedOut => failure.hint("to continue, repeat the command with --since"),
-        _ => failure,
-    })
+    let hint = "to continue, repeat the command with --since";
+    let lines = connection.follow(LogsClient::read_logs, request, receive);
+    let result = lines.await;
+    result.map_err(|failure| failure.hint_for(Exit::TimedOut, hint))
 }
 
 pub(super) fn warn_missing(console: &mut Console, source: &str) {

@@ -162,8 +162,7 @@ pub(in crate::commands) async fn wait_until_ready(
                 "see fleet cluster status, and fleet node status on that host; then run this command again",
             ));
         }
-        session.console.task_details(&waits);
-        session.console.set_task_wait_reason(waits.first().cloned());
+        session.console.task_progress(&waits);
         sleep(POLL_INTERVAL).await;
     }
 }

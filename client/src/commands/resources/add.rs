@@ -113,12 +113,7 @@ fn print(session: &mut Session, edited: &resources::EditedFile, file: &str, flag
             only => format!("{service} gets {}.\n", only.concat()),
         };
     }
-    if !session.console.is_json() {
-        edited
-            .warnings
-            .iter()
-            .for_each(|it| session.console.warn(it));
-    }
+    session.console.warnings(&edited.warnings);
     session
         .console
         .print(&view, |_| format!("{text}Next: fleet deploy{flags}\n"))

@@ -2,8 +2,7 @@
 //! where its server runs, as `fleet exec` does. The user therefore needs no local client program,
 //! and its version always matches the server's.
 
-use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io;
 use std::path::PathBuf;
 
 use fleet_proto::v1::{Environment, Resource, ResourceCommands};
@@ -11,6 +10,8 @@ use fleet_proto::v1::{Environment, Resource, ResourceCommands};
 use super::server_process;
 use crate::args::ExecArgs;
 use crate::commands::exec::{self, transfer};
+use crate::commands::export::Output;
+use crate::commands::import;
 use crate::commands::promotion::describe_target;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -43,25 +44,13 @@ pub(super) async fn export(
     let target = server_process(resource)?;
     let mut argv = command(resource, "export", |commands| &commands.export)?;
     argv.extend(database);
-    let path = local_path(session, file);
-    let file = path.as_deref().map(PartialFile::create).transpose()?;
-    let output: Box<dyn Write + Send> = match &file {
-        Some(file) => Box::new(file.writer()?),
-        None if session.console.is_json() => {
-            return Err(
-                Failure::usage("with -o json, an export needs a file").hint("add --file FILE")
-            );
-        }
-        None if session.console.stdout_is_terminal && !is_sql(resource) => {
-            return Err(Failure::usage("the export is binary").hint("add --file FILE"));
-        }
-        None => Box::new(session.console.take_stdout()),
-    };
+    let binary_hint = (!is_sql(resource)).then_some("add --file FILE");
+    let Output { file, writer } = Output::open(session, file, binary_hint)?;
     // A spinner would be mixed with an export on the same terminal.
     if file.is_some() || !session.console.stdout_is_terminal {
         session.console.begin_task("Exporting resource data");
     }
-    let bytes = transfer::run(session, &target, argv, io::empty(), output).await?;
+    let bytes = transfer::run(session, &target, argv, io::empty(), writer).await?;
     file.map(PartialFile::publish).transpose()?;
     finish(session, resource, bytes)
 }
@@ -81,16 +70,9 @@ pub(super) async fn import(
         let message = format!("an import replaces all data of resource {}", resource.name);
         return Err(Failure::usage(message).hint("add --replace"));
     }
-    let input: Box<dyn Read + Send> = match local_path(session, file) {
-        Some(path) => {
-            Box::new(File::open(&path).map_err(|error| Failure::unreadable(&path, &error))?)
-        }
-        None if session.console.stdin_is_terminal => {
-            return Err(Failure::usage("no data to import")
-                .hint("add --file FILE, or redirect standard input"));
-        }
-        None => Box::new(session.console.take_stdin()),
-    };
+    let input = import::open(session, file, || {
+        Failure::usage("no data to import").hint("add --file FILE, or redirect standard input")
+    })?;
     session.console.begin_task("Importing resource data");
     let result = transfer::run(session, &target, argv, input, io::sink()).await;
     let bytes =
@@ -148,13 +130,6 @@ fn command(
                 resource.process
             ))
         })
-}
-
-/// Resolves `--file`. Returns `None` if it is absent or `-`, which selects standard input or
-/// output.
-fn local_path(session: &Session, file: Option<PathBuf>) -> Option<PathBuf> {
-    let file = file.filter(|file| file.as_os_str() != "-")?;
-    Some(session.invocation.directory.join(file))
 }
 
 fn finish(session: &mut Session, resource: &Resource, bytes: u64) -> Result {

@@ -1,7 +1,7 @@
 //! The variables in local files such as `.env`: their import for a Compose file, and a note for
 //! other sources.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use fleet_manifest::dotenv;
@@ -10,6 +10,7 @@ use fleet_proto::v1::{
     ListVariablesRequest, ListVariablesResponse, SetVariablesRequest,
     variables_client::VariablesClient,
 };
+use itertools::Itertools as _;
 
 use crate::connection::request_id;
 use crate::failure::{Failure, Result};
@@ -81,10 +82,8 @@ pub(super) async fn prepare(
     if local.is_empty() || choice == Some(false) {
         return Ok((Import::default(), all));
     }
-    let files = Vec::from_iter(BTreeSet::from_iter(
-        local.values().map(|(_, file)| file.as_str()),
-    ))
-    .join(", ");
+    let files = local.values().map(|(_, file)| file);
+    let files = files.sorted().dedup().join(", ");
     let (changed, new): (Vec<_>, Vec<_>) = local
         .keys()
         .map(String::as_str)

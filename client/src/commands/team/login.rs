@@ -225,10 +225,9 @@ async fn redeem(
         .connect_to(target.clone())?
         .write(SignInClient::redeem, request)
         .await;
-    let issued = issued.map_err(|failure| match failure.exit {
-        Exit::Unreachable => failure.hint("the invitation is still valid; to reach a node at another address: --address HOST:PORT"),
-        _ => failure,
-    })?;
+    let hint =
+        "the invitation is still valid; to reach a node at another address: --address HOST:PORT";
+    let issued = issued.map_err(|failure| failure.hint_for(Exit::Unreachable, hint))?;
     Ok(Target {
         token: issued.secret,
         ..target

@@ -22,7 +22,6 @@ mod inspect;
 mod limits;
 mod listing;
 mod meta;
-mod meter;
 mod name;
 mod pack;
 mod stream;

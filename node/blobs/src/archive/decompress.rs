@@ -1,21 +1,23 @@
 //! Detects the compression of an archive from its first bytes, never from a file name.
 
-use std::io::{self, BufReader, Read};
-
-use super::{
-    Error, Format, Limits, header,
-    meter::{ByteCountingReader, Counter, LimitedReader},
+use std::{
+    cell::Cell,
+    io::{self, BufReader, Read},
+    rc::Rc,
 };
+
+use super::{Error, Format, header};
 
 /// Limits the decoder's window to 2^25 bytes (32 MiB). That is enough for `zstd -19` and
 /// `--long=25`, and half of the memory that one upload may use.
 const ZSTD_WINDOW_LOG: u32 = 25;
 
-/// Returns the format and the decompressed tar stream, which enforces the limits.
+/// Returns the format and the decompressed tar stream. `count` follows the bytes that the stream has
+/// taken from `reader`.
 pub(super) fn open<'a>(
     mut reader: impl Read + 'a,
-    limits: &Limits,
-) -> Result<(Format, LimitedReader<Box<dyn Read + 'a>>), Error> {
+    count: Rc<Cell<u64>>,
+) -> Result<(Format, Box<dyn Read + 'a>), Error> {
     let mut head = Vec::with_capacity(header::BLOCK);
     reader
         .by_ref()
@@ -23,11 +25,8 @@ pub(super) fn open<'a>(
         .read_to_end(&mut head)
         .map_err(|source| Error::Read { source })?;
     let format = detect(&head)?;
-    let compressed_bytes = Counter::default();
-    let source = ByteCountingReader::new(
-        io::Cursor::new(head).chain(reader),
-        compressed_bytes.clone(),
-    );
+    let inner = io::Cursor::new(head).chain(reader);
+    let source = CountingReader { inner, count };
     let decompress_error = |source| Error::Decompress {
         format,
         entry: None,
@@ -44,10 +43,20 @@ pub(super) fn open<'a>(
             Box::new(decoder)
         }
     };
-    Ok((
-        format,
-        LimitedReader::new(decompressed, compressed_bytes, limits),
-    ))
+    Ok((format, decompressed))
+}
+
+struct CountingReader<R> {
+    inner: R,
+    count: Rc<Cell<u64>>,
+}
+
+impl<R: Read> Read for CountingReader<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.inner.read(buffer)?;
+        self.count.set(self.count.get() + read as u64);
+        Ok(read)
+    }
 }
 
 fn detect(head: &[u8]) -> Result<Format, Error> {

@@ -8,7 +8,7 @@ use super::{
     Error, Limits,
     name::Name,
     stream::Body,
-    walk::{FileMetadata, Sink, walk},
+    walk::{Kind, walk},
 };
 
 /// Returns a hash of the names, modes and contents at or below each path. Times and the order in
@@ -18,7 +18,9 @@ pub fn fingerprints(
     paths: impl IntoIterator<Item = String>,
 ) -> Result<BTreeMap<String, String>, Error> {
     let mut hashes = Hashes(paths.into_iter().map(|path| (path, Vec::new())).collect());
-    walk(reader, &Limits::default(), &mut hashes)?;
+    walk(reader, &Limits::default(), |name, kind, body| {
+        hashes.add(name, kind, body)
+    })?;
     let combine = |(path, mut entries): (String, Vec<[u8; 32]>)| {
         entries.sort_unstable();
         (path, format!("{:x}", Sha256::digest(entries.concat())))
@@ -29,12 +31,13 @@ pub fn fingerprints(
 struct Hashes(BTreeMap<String, Vec<[u8; 32]>>);
 
 impl Hashes {
-    fn add(
-        &mut self,
-        name: &Name,
-        kind: u8,
-        content: impl FnOnce(&mut Sha256) -> Result<(), Error>,
-    ) -> Result<(), Error> {
+    fn add(&mut self, name: &Name, kind: &Kind<'_>, body: &mut Body<'_, '_>) -> Result<(), Error> {
+        let (tag, target) = match kind {
+            Kind::Directory => return Ok(()),
+            Kind::File { executable, .. } => (u8::from(*executable), &[][..]),
+            Kind::Symlink(target) => (b'l', *target),
+            Kind::HardLink(target) => (b'l', target.bytes()),
+        };
         let text = String::from_utf8_lossy(name.bytes());
         let parents = text
             .match_indices('/')
@@ -46,44 +49,16 @@ impl Hashes {
         }
         let mut hash = Sha256::new()
             .chain_update(name.bytes())
-            .chain_update([0, kind]);
-        content(&mut hash)?;
+            .chain_update([0, tag])
+            .chain_update(target);
+        let mut buffer = [0; 16 << 10];
+        while let read @ 1.. = body.read(&mut buffer)? {
+            hash.update(&buffer[..read]);
+        }
         let hash = hash.finalize().into();
         for path in wanted {
             self.0.entry(path.to_owned()).or_default().push(hash);
         }
         Ok(())
-    }
-}
-
-impl Sink for Hashes {
-    fn file(
-        &mut self,
-        name: &Name,
-        metadata: FileMetadata,
-        body: &mut Body<'_, '_>,
-    ) -> Result<(), Error> {
-        self.add(name, metadata.executable.into(), |hash| {
-            let mut buffer = [0; 16 << 10];
-            while let read @ 1.. = body.read(&mut buffer)? {
-                hash.update(&buffer[..read]);
-            }
-            Ok(())
-        })
-    }
-
-    fn directory(&mut self, _: &Name) -> Result<(), Error> {
-        Ok(())
-    }
-
-    fn symlink(&mut self, name: &Name, target: &[u8]) -> Result<(), Error> {
-        self.add(name, b'l', |hash| {
-            hash.update(target);
-            Ok(())
-        })
-    }
-
-    fn hard_link(&mut self, name: &Name, target: &Name) -> Result<(), Error> {
-        self.symlink(name, target.bytes())
     }
 }

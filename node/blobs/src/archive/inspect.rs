@@ -6,7 +6,7 @@ use super::{
     Error, Limits, Listing, Totals,
     name::Name,
     stream::Body,
-    walk::{FileMetadata, Sink, walk},
+    walk::{Kind, walk},
 };
 
 /// The file names of a manifest, in order of precedence.
@@ -38,7 +38,9 @@ pub fn inspect(reader: impl Read, limits: &Limits) -> Result<Inspection, Error> 
         top: TopDirectory::default(),
         listing: Listing::default(),
     };
-    let totals = walk(reader, limits, &mut inspector)?;
+    let totals = walk(reader, limits, |name, kind, body| {
+        inspector.visit(name, kind, body)
+    })?;
     let found = MANIFESTS
         .iter()
         .find_map(|name| inspector.files.remove_entry(name));
@@ -76,62 +78,38 @@ fn known_file_name(name: &[u8]) -> Option<&'static str> {
 }
 
 impl Inspector {
-    /// Handles an entry that is not a regular file. It must not have a manifest's name, because a
-    /// link could resolve to different content after unpacking.
-    fn non_regular_entry(&mut self, name: &Name) -> Result<(), Error> {
+    fn visit(
+        &mut self,
+        name: &Name,
+        kind: &Kind<'_>,
+        body: &mut Body<'_, '_>,
+    ) -> Result<(), Error> {
         self.top.record(name);
-        match known_file_name(name.bytes()) {
-            Some(found) if CRONTABS.contains(&found) => {
-                self.files.insert(found, None);
-                Ok(())
-            }
-            Some(found) => Err(Error::ManifestNotAFile {
-                name: found.to_owned(),
-            }),
-            None => Ok(()),
+        match kind {
+            Kind::Directory => self.listing.add_directory(name.bytes()),
+            Kind::File { .. } => self.listing.add_file(name.bytes()),
+            Kind::Symlink(target) => self.listing.add_link(name.bytes(), target),
+            Kind::HardLink(target) => self.listing.add_hard_link(name.bytes(), target.bytes()),
         }
-    }
-}
-
-impl Sink for Inspector {
-    fn directory(&mut self, name: &Name) -> Result<(), Error> {
-        self.listing.add_directory(name.bytes());
-        self.non_regular_entry(name)
-    }
-
-    fn file(&mut self, name: &Name, _: FileMetadata, body: &mut Body<'_, '_>) -> Result<(), Error> {
-        self.top.record(name);
-        self.listing.add_file(name.bytes());
         let Some(found) = known_file_name(name.bytes()) else {
             return Ok(());
         };
-        let mut text = Vec::new();
-        let mut buffer = [0; 16 << 10];
-        loop {
-            match body.read(&mut buffer)? {
-                0 => break,
-                read => text.extend_from_slice(&buffer[..read]),
+        let name = found.to_owned();
+        let content = match kind {
+            Kind::File { .. } => {
+                let (mut text, limit) = (Vec::new(), self.limits.max_manifest_bytes);
+                body.append_to(&mut text, limit.saturating_add(1))?;
+                if text.len() as u64 > limit {
+                    return Err(Error::ManifestTooLarge { name, limit });
+                }
+                Some(text)
             }
-            if text.len() as u64 > self.limits.max_manifest_bytes {
-                let name = found.to_owned();
-                return Err(Error::ManifestTooLarge {
-                    name,
-                    limit: self.limits.max_manifest_bytes,
-                });
-            }
-        }
-        self.files.insert(found, Some(text));
+            _ if CRONTABS.contains(&found) => None,
+            // A link could resolve to different content after unpacking.
+            _ => return Err(Error::ManifestNotAFile { name }),
+        };
+        self.files.insert(found, content);
         Ok(())
-    }
-
-    fn symlink(&mut self, name: &Name, target: &[u8]) -> Result<(), Error> {
-        self.listing.add_link(name.bytes(), target);
-        self.non_regular_entry(name)
-    }
-
-    fn hard_link(&mut self, name: &Name, target: &Name) -> Result<(), Error> {
-        self.listing.add_hard_link(name.bytes(), target.bytes());
-        self.non_regular_entry(name)
     }
 }
 

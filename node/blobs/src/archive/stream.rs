@@ -1,30 +1,37 @@
-//! The tar stream, read block by block, with errors that name the entry being read.
+//! The tar stream, read block by block. It enforces the limits of the size and of the compression
+//! ratio, and its errors name the entry being read.
 
-use std::io::{self, Read};
+use std::{
+    cell::Cell,
+    io::{self, Read},
+    rc::Rc,
+};
 
 use fleet_images::tar_header::{self, Header};
 
-use super::{
-    Error, Format, Limits, decompress,
-    header::BLOCK,
-    meter::{LimitExceeded, LimitedReader},
-};
+use super::{Error, Format, Limits, decompress, header::BLOCK};
 
 pub(super) struct Stream<'a> {
-    inner: LimitedReader<Box<dyn Read + 'a>>,
+    inner: Box<dyn Read + 'a>,
     format: Format,
     limits: Limits,
+    /// The bytes so far, before and after decompression.
+    compressed: Rc<Cell<u64>>,
+    unpacked: u64,
     /// The printable name of the current entry, for errors.
     entry: Option<String>,
 }
 
 impl<'a> Stream<'a> {
     pub(super) fn open(reader: impl Read + 'a, limits: &Limits) -> Result<Self, Error> {
-        let (format, inner) = decompress::open(reader, limits)?;
+        let compressed = Rc::default();
+        let (format, inner) = decompress::open(reader, Rc::clone(&compressed))?;
         Ok(Self {
             inner,
             format,
             limits: *limits,
+            compressed,
+            unpacked: 0,
             entry: None,
         })
     }
@@ -36,7 +43,7 @@ impl<'a> Stream<'a> {
 
     /// Returns the number of decompressed bytes so far.
     pub(super) fn unpacked(&self) -> u64 {
-        self.inner.unpacked()
+        self.unpacked
     }
 
     /// Returns the next header, or `None` at the end marker. An archive without the marker is
@@ -57,10 +64,29 @@ impl<'a> Stream<'a> {
     /// Refuses a body of `size` bytes, before any of it is read, if the archive would then exceed
     /// `max_unpacked_bytes`.
     pub(super) fn check_size(&self, size: u64) -> Result<(), Error> {
-        match self.unpacked().checked_add(size) {
-            Some(end) if end <= self.limits.max_unpacked_bytes => Ok(()),
-            _ => Err(self.limit_error(LimitExceeded::Size)),
+        let limit = self.limits.max_unpacked_bytes;
+        if self
+            .unpacked
+            .checked_add(size)
+            .is_none_or(|end| end > limit)
+        {
+            let entry = self.entry.clone();
+            return Err(Error::TooLarge { entry, limit });
         }
+        Ok(())
+    }
+
+    /// Counts decompressed bytes, and fails if they exceed a limit.
+    fn count(&mut self, bytes: usize) -> Result<(), Error> {
+        self.unpacked += bytes as u64;
+        self.check_size(0)?;
+        let limit = self.limits.max_compression_ratio;
+        let allowed = self.compressed.get().saturating_mul(limit);
+        if self.unpacked > allowed.max(self.limits.ratio_floor) {
+            let entry = self.entry.clone();
+            return Err(Error::Bomb { entry, limit });
+        }
+        Ok(())
     }
 
     /// Reads until `buffer` is full or the stream ends. Returns the number of bytes.
@@ -69,7 +95,10 @@ impl<'a> Stream<'a> {
         while filled < buffer.len() {
             match self.inner.read(&mut buffer[filled..]) {
                 Ok(0) => break,
-                Ok(read) => filled += read,
+                Ok(read) => {
+                    self.count(read)?;
+                    filled += read;
+                }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(self.read_error(error)),
             }
@@ -99,9 +128,6 @@ impl<'a> Stream<'a> {
     }
 
     fn read_error(&self, source: io::Error) -> Error {
-        if let Some(limit_error) = LimitExceeded::from_error(&source) {
-            return self.limit_error(limit_error);
-        }
         match (source.kind(), self.format) {
             (io::ErrorKind::UnexpectedEof, _) => self.truncated(),
             (_, Format::Tar) => Error::Read { source },
@@ -112,23 +138,9 @@ impl<'a> Stream<'a> {
             },
         }
     }
-
-    fn limit_error(&self, limit_error: LimitExceeded) -> Error {
-        let entry = self.entry.clone();
-        match limit_error {
-            LimitExceeded::Size => Error::TooLarge {
-                entry,
-                limit: self.limits.max_unpacked_bytes,
-            },
-            LimitExceeded::Ratio => Error::Bomb {
-                entry,
-                limit: self.limits.max_compression_ratio,
-            },
-        }
-    }
 }
 
-/// The content of one regular file.
+/// The content of one entry. It is empty unless the entry is a regular file.
 pub(super) struct Body<'s, 'a> {
     stream: &'s mut Stream<'a>,
     remaining: u64,
@@ -154,6 +166,16 @@ impl<'s, 'a> Body<'s, 'a> {
         self.stream.fill_exact(&mut buffer[..wanted])?;
         self.remaining -= wanted as u64;
         Ok(wanted)
+    }
+
+    /// Appends to `content` until that has at least `enough` bytes, or the file ends.
+    pub(super) fn append_to(&mut self, content: &mut Vec<u8>, enough: u64) -> Result<(), Error> {
+        let mut buffer = [0; 16 << 10];
+        while self.remaining > 0 && (content.len() as u64) < enough {
+            let read = self.read(&mut buffer)?;
+            content.extend_from_slice(&buffer[..read]);
+        }
+        Ok(())
     }
 
     /// Skips the rest of the file.

@@ -1,14 +1,9 @@
 //! Sets the modification times of unpacked files, which web servers and interpreters compare.
 
-use std::{io, os::fd::AsFd as _, os::fd::BorrowedFd};
+use std::{fs::File, io, path::Path};
 
-use rustix::fs::{AtFlags, Dir, Mode, OFlags, Timespec, Timestamps};
-use rustix::io::Errno;
-
-const OPEN_DIRECTORY: OFlags = OFlags::RDONLY
-    .union(OFlags::DIRECTORY)
-    .union(OFlags::NOFOLLOW)
-    .union(OFlags::CLOEXEC);
+use fleet_images::tree;
+use rustix::fs::{AtFlags, Timespec, Timestamps, utimensat};
 
 /// An extreme value is clamped to the range that all file systems support (until 2106).
 pub(super) fn timestamps(seconds: u64) -> Timestamps {
@@ -20,22 +15,16 @@ pub(super) fn timestamps(seconds: u64) -> Timestamps {
     }
 }
 
-/// Sets the times of everything below `directory`, without following links.
-pub(super) fn set_below(directory: BorrowedFd<'_>, times: &Timestamps) -> io::Result<()> {
-    for entry in Dir::read_from(directory)? {
-        let entry = entry?;
-        let name = entry.file_name();
-        if name == c"." || name == c".." {
-            continue;
+/// Sets the times of everything below `directory`, which no other process may change.
+/// Links are not followed.
+pub(super) fn set_below(directory: &Path, seconds: u64) -> io::Result<()> {
+    let (root, times) = (File::open(directory)?, timestamps(seconds));
+    tree::walk(directory, |node| {
+        if !node.path.as_os_str().is_empty() {
+            utimensat(&root, node.path, &times, AtFlags::SYMLINK_NOFOLLOW)?;
         }
-        match rustix::fs::openat(directory, name, OPEN_DIRECTORY, Mode::empty()) {
-            Ok(child) => set_below(child.as_fd(), times)?,
-            Err(Errno::NOTDIR | Errno::LOOP) => {}
-            Err(errno) => return Err(errno.into()),
-        }
-        rustix::fs::utimensat(directory, name, times, AtFlags::SYMLINK_NOFOLLOW)?;
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 #[cfg(test)]

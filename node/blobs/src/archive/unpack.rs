@@ -9,10 +9,7 @@ use std::{
     ffi::OsStr,
     fs::{self, Permissions},
     io::{self, Read},
-    os::{
-        fd::AsFd as _,
-        unix::{ffi::OsStrExt as _, fs::PermissionsExt as _},
-    },
+    os::unix::{ffi::OsStrExt as _, fs::PermissionsExt as _},
     path::{Path, PathBuf},
 };
 
@@ -28,7 +25,7 @@ use super::{
     name::Name,
     stream::Body,
     times,
-    walk::{FileMetadata, Sink, walk},
+    walk::{Kind, walk},
 };
 
 /// The prefix of the name of an unfinished tree.
@@ -67,16 +64,20 @@ pub fn unpack_dated(
         .permissions(Permissions::from_mode(0o700))
         .tempdir_in(parent(dir))
         .map_err(failed("create"))?;
-    let mut writer = Writer {
-        root: Root::open(unfinished.path()).map_err(failed("open"))?,
-        times: BTreeSet::new(),
-    };
-    let totals = walk(reader, limits, &mut writer)?;
-    if let Some(date) = date.filter(|_| writer.times.len() <= 1) {
-        times::set_below(writer.root.file.as_fd(), &times::timestamps(date))
-            .map_err(failed("set the times in"))?;
+    let root = Root::open(unfinished.path()).map_err(failed("open"))?;
+    let mut file_times = BTreeSet::new();
+    let totals = walk(reader, limits, |name, kind, body| {
+        if let Kind::File { modified, .. } = kind {
+            file_times.insert(*modified);
+        }
+        write(&root, name, kind, body)
+    })?;
+    if let Some(date) = date
+        && file_times.len() <= 1
+    {
+        times::set_below(unfinished.path(), date).map_err(failed("set the times in"))?;
     }
-    writer.sync().map_err(failed("sync"))?;
+    sync(&root).map_err(failed("sync"))?;
     match fs::rename(unfinished.path(), dir) {
         Ok(()) => {}
         Err(error) if fs::symlink_metadata(dir).is_ok() => {
@@ -114,73 +115,43 @@ fn parent(dir: &Path) -> &Path {
     }
 }
 
-/// The sink that writes the entries to disk.
-struct Writer<'a> {
-    root: Root<'a>,
-    /// The distinct modification times of the files.
-    times: BTreeSet<u64>,
+/// Makes the tree durable, with one `syncfs` instead of one `fsync` per file. Otherwise the rename
+/// could survive a power failure without the content.
+fn sync(root: &Root<'_>) -> io::Result<()> {
+    let mode = Permissions::from_mode(DIRECTORY_MODE);
+    root.file.set_permissions(mode)?;
+    Ok(rustix::fs::syncfs(&root.file)?)
 }
 
-impl Writer<'_> {
-    /// Makes the tree durable, with one `syncfs` instead of one `fsync` per file. Otherwise the
-    /// rename could survive a power failure without the content.
-    fn sync(self) -> io::Result<()> {
-        let root = self.root.file;
-        root.set_permissions(Permissions::from_mode(DIRECTORY_MODE))?;
-        Ok(rustix::fs::syncfs(root)?)
+fn write(
+    root: &Root<'_>,
+    name: &Name,
+    kind: &Kind<'_>,
+    body: &mut Body<'_, '_>,
+) -> Result<(), Error> {
+    let (entry_type, mode, target): (_, _, &[u8]) = match kind {
+        Kind::Directory => (EntryType::Directory, DIRECTORY_MODE, b""),
+        Kind::File { executable, .. } if *executable => (EntryType::Regular, EXECUTABLE_MODE, b""),
+        Kind::File { .. } => (EntryType::Regular, FILE_MODE, b""),
+        Kind::Symlink(target) => (EntryType::Symlink, FILE_MODE, *target),
+        Kind::HardLink(target) => (EntryType::Link, FILE_MODE, target.bytes()),
+    };
+    let mut entry = Entry::new(entry_type, path(name.bytes()), mode);
+    entry.link = path(target);
+    entry.size = body.remaining();
+    if let Kind::File { modified, .. } = kind {
+        entry.mtime = times::timestamps(*modified).last_modification;
     }
-
-    fn write(&self, name: &Name, entry: &Entry, content: impl Read) -> Result<(), Error> {
-        layer::write(&self.root, entry, content).map_err(|error| {
-            let error = match error.downcast() {
-                Ok(no_space) => return Error::ReservedSpace(no_space),
-                Err(error) => error,
-            };
-            // Reading the content fails with an error of the archive.
-            error
-                .downcast()
-                .unwrap_or_else(|error| write_error("write", &name.printable(), error))
-        })
-    }
-
-    fn link(&self, kind: EntryType, name: &Name, target: &[u8]) -> Result<(), Error> {
-        let mut entry = Entry::new(kind, path(name.bytes()), FILE_MODE);
-        entry.link = path(target);
-        self.write(name, &entry, io::empty())
-    }
-}
-
-impl Sink for Writer<'_> {
-    fn directory(&mut self, name: &Name) -> Result<(), Error> {
-        let entry = Entry::new(EntryType::Directory, path(name.bytes()), DIRECTORY_MODE);
-        self.write(name, &entry, io::empty())
-    }
-
-    fn file(
-        &mut self,
-        name: &Name,
-        metadata: FileMetadata,
-        body: &mut Body<'_, '_>,
-    ) -> Result<(), Error> {
-        let mode = if metadata.executable {
-            EXECUTABLE_MODE
-        } else {
-            FILE_MODE
+    layer::write(root, &entry, body).map_err(|error| {
+        let error = match error.downcast() {
+            Ok(no_space) => return Error::ReservedSpace(no_space),
+            Err(error) => error,
         };
-        let mut entry = Entry::new(EntryType::Regular, path(name.bytes()), mode);
-        entry.size = body.remaining();
-        entry.mtime = times::timestamps(metadata.modified).last_modification;
-        self.times.insert(metadata.modified);
-        self.write(name, &entry, body)
-    }
-
-    fn symlink(&mut self, name: &Name, target: &[u8]) -> Result<(), Error> {
-        self.link(EntryType::Symlink, name, target)
-    }
-
-    fn hard_link(&mut self, name: &Name, target: &Name) -> Result<(), Error> {
-        self.link(EntryType::Link, name, target.bytes())
-    }
+        // Reading the content fails with an error of the archive.
+        error
+            .downcast()
+            .unwrap_or_else(|error| write_error("write", &name.printable(), error))
+    })
 }
 
 fn path(bytes: &[u8]) -> PathBuf {

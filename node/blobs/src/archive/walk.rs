@@ -1,4 +1,4 @@
-//! Reads an archive, validates every entry and passes it to a sink.
+//! Reads an archive, validates every entry and passes it to a visitor.
 
 use std::io::Read;
 
@@ -15,26 +15,17 @@ use super::{
     tree::{Node, Tree},
 };
 
-/// Receives validated entries in archive order. A parent directory may come later or never.
-pub(super) trait Sink {
-    fn directory(&mut self, name: &Name) -> Result<(), Error>;
-    fn file(
-        &mut self,
-        name: &Name,
-        metadata: FileMetadata,
-        body: &mut Body<'_, '_>,
-    ) -> Result<(), Error>;
-    fn symlink(&mut self, name: &Name, target: &[u8]) -> Result<(), Error>;
-    /// `target` is a regular file that the sink has already received.
-    fn hard_link(&mut self, name: &Name, target: &Name) -> Result<(), Error>;
-}
-
-/// The metadata that is kept for a file.
-#[derive(Clone, Copy)]
-pub(super) struct FileMetadata {
-    pub(super) executable: bool,
-    /// Seconds since 1970.
-    pub(super) modified: u64,
+/// The type of a valid entry, and what is kept of its header.
+pub(super) enum Kind<'a> {
+    Directory,
+    File {
+        executable: bool,
+        /// Seconds since 1970.
+        modified: u64,
+    },
+    Symlink(&'a [u8]),
+    /// The target is a regular file that was already visited.
+    HardLink(Name),
 }
 
 /// The size of an archive.
@@ -47,10 +38,12 @@ pub struct Totals {
     pub unpacked: u64,
 }
 
+/// Visits the entries in archive order, except for the root. A parent directory may come later or
+/// never.
 pub(super) fn walk(
     reader: impl Read,
     limits: &Limits,
-    sink: &mut dyn Sink,
+    mut visit: impl FnMut(&Name, &Kind<'_>, &mut Body<'_, '_>) -> Result<(), Error>,
 ) -> Result<Totals, Error> {
     let mut stream = Stream::open(reader, limits)?;
     let mut tree = Tree::new(limits);
@@ -75,13 +68,19 @@ pub(super) fn walk(
         let extension_result = std::mem::take(&mut meta).apply_to(&mut header);
         let printable_name = printable(&header.name);
         stream.set_current_entry(printable_name.clone());
-        extension_result
-            .and_then(|()| Entry::check(header))
-            .map_err(|refusal| Error::Refused {
-                entry: printable_name,
-                refusal,
-            })?
-            .deliver(&mut stream, &mut tree, sink)?;
+        let checked = extension_result.and_then(|()| check(&header));
+        let (name, kind) = checked.map_err(|refusal| Error::Refused {
+            entry: printable_name,
+            refusal,
+        })?;
+        if !name.is_root() {
+            stream.check_size(header.size)?;
+            tree.add(&name, node(&tree, &name, &kind, &header)?)?;
+            let mut body = Body::new(&mut stream, header.size);
+            visit(&name, &kind, &mut body)?;
+            body.skip()?;
+            stream.fill_exact(&mut [0; BLOCK][..padding(header.size)])?;
+        }
         entries += 1;
         if entries > limits.max_entries {
             return Err(Error::TooManyEntries {
@@ -121,135 +120,60 @@ fn drain(stream: &mut Stream<'_>) -> Result<(), Error> {
     }
 }
 
-/// An entry with a valid header.
-enum Entry {
-    Root,
-    Directory(Name),
-    File {
-        name: Name,
-        metadata: FileMetadata,
-        size: u64,
-    },
-    Symlink {
-        name: Name,
-        target: Vec<u8>,
-    },
-    HardLink {
-        name: Name,
-        target: Name,
-        printable_target: String,
-    },
-}
-
-impl Entry {
-    fn check(header: Header) -> Result<Self, Refusal> {
-        let Header {
-            kind,
-            name: raw,
-            link,
-            size,
-            executable,
-            modified,
-        } = header;
-        if let Some(kind) = header::unsupported(kind) {
-            return Err(Refusal::Kind { kind });
+/// Checks one header by itself. Only a directory can be the root, and only a file has a body.
+fn check(header: &Header) -> Result<(Name, Kind<'_>), Refusal> {
+    if let Some(kind) = header::unsupported(header.kind) {
+        return Err(Refusal::Kind { kind });
+    }
+    let name = Name::parse(&header.name)?;
+    let require_no_body = |kind| {
+        if header.size > 0 {
+            Err(Refusal::Data { kind })
+        } else {
+            Ok(())
         }
-        let name = Name::parse(&raw)?;
-        let require_no_body = |kind| {
-            if size > 0 {
-                Err(Refusal::Data { kind })
-            } else {
-                Ok(())
-            }
-        };
-        if kind == EntryType::Directory {
+    };
+    let kind = match header.kind {
+        EntryType::Directory => {
             require_no_body("directory")?;
-            return Ok(if name.is_root() {
-                Self::Root
-            } else {
-                Self::Directory(name)
-            });
+            Kind::Directory
         }
-        if name.is_root() || raw.ends_with(b"/") {
+        _ if name.is_root() || header.name.ends_with(b"/") => {
             return Err(Refusal::Kind {
                 kind: "non-directory with the name of a directory",
             });
         }
-        match kind {
-            EntryType::Symlink => {
-                require_no_body("symbolic link")?;
-                name::check_target(&name, &link)?;
-                Ok(Self::Symlink { name, target: link })
-            }
-            EntryType::Link => {
-                require_no_body("hard link")?;
-                let printable_target = printable(&link);
-                let outside = |_| Refusal::LinkOutsideArchive {
-                    target: printable_target.clone(),
-                };
-                let target = Name::parse(&link).map_err(outside)?;
-                Ok(Self::HardLink {
-                    name,
-                    target,
-                    printable_target,
-                })
-            }
-            _ => Ok(Self::File {
-                name,
-                metadata: FileMetadata {
-                    executable,
-                    modified,
-                },
-                size,
-            }),
+        EntryType::Symlink => {
+            require_no_body("symbolic link")?;
+            name::check_target(&name, &header.link)?;
+            Kind::Symlink(&header.link)
         }
-    }
+        EntryType::Link => {
+            require_no_body("hard link")?;
+            let outside = |_| Refusal::LinkOutsideArchive {
+                target: printable(&header.link),
+            };
+            Kind::HardLink(Name::parse(&header.link).map_err(outside)?)
+        }
+        _ => Kind::File {
+            executable: header.executable,
+            modified: header.modified,
+        },
+    };
+    Ok((name, kind))
+}
 
-    fn deliver(
-        self,
-        stream: &mut Stream<'_>,
-        tree: &mut Tree,
-        sink: &mut dyn Sink,
-    ) -> Result<(), Error> {
-        match self {
-            Self::Root => Ok(()),
-            Self::Directory(name) => {
-                tree.add(&name, Node::Directory)?;
-                sink.directory(&name)
-            }
-            Self::File {
-                name,
-                metadata,
-                size,
-            } => {
-                stream.check_size(size)?;
-                tree.add(&name, Node::File)?;
-                let mut body = Body::new(stream, size);
-                sink.file(&name, metadata, &mut body)?;
-                body.skip()?;
-                stream.fill_exact(&mut [0; BLOCK][..padding(size)])
-            }
-            Self::Symlink { name, target } => {
-                tree.add(&name, Node::Symlink)?;
-                sink.symlink(&name, &target)
-            }
-            Self::HardLink {
-                name,
-                target,
-                printable_target,
-            } => {
-                if tree.get(&target) != Some(Node::File) {
-                    let refusal = Refusal::MissingLinkTarget {
-                        target: printable_target,
-                    };
-                    return Err(Error::Refused {
-                        entry: name.printable(),
-                        refusal,
-                    });
-                }
-                tree.add(&name, Node::File)?;
-                sink.hard_link(&name, &target)
-            }
-        }
+/// Returns what an entry adds to `tree`. Refuses a hard link unless the tree has its file.
+fn node(tree: &Tree, name: &Name, kind: &Kind<'_>, header: &Header) -> Result<Node, Error> {
+    match kind {
+        Kind::Directory => Ok(Node::Directory),
+        Kind::Symlink(_) => Ok(Node::Symlink),
+        Kind::HardLink(target) if tree.get(target) != Some(Node::File) => Err(Error::Refused {
+            entry: name.printable(),
+            refusal: Refusal::MissingLinkTarget {
+                target: printable(&header.link),
+            },
+        }),
+        Kind::File { .. } | Kind::HardLink(_) => Ok(Node::File),
     }
 }

@@ -4,7 +4,7 @@
 //! replica continues at the same offset. The result is verified as a whole. If it is damaged, the
 //! faulty replica is unknown, so each replica is then asked for the whole artefact.
 
-use std::{fmt, time::Duration};
+use std::time::Duration;
 
 use fleet_images::layer;
 use fleet_proto::internal::{FetchRequest, blobs_client::BlobsClient};
@@ -57,7 +57,7 @@ impl Default for Timeouts {
 pub enum Error {
     #[error("cannot store a fetched artefact")]
     Store(#[from] store::Error),
-    #[error("no replica delivered artefact {digest}: {}", Attempts(attempts))]
+    #[error("no replica delivered artefact {digest}: {}", describe(attempts))]
     Exhausted {
         digest: Digest,
         attempts: Vec<Attempt>,
@@ -263,20 +263,13 @@ impl From<Failure> for CopyError {
     }
 }
 
-/// Prints `a: unreachable; b: …`.
-struct Attempts<'a>(&'a [Attempt]);
-
-impl fmt::Display for Attempts<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.0.is_empty() {
-            return f.write_str("no node has it");
-        }
-        for (position, Attempt { replica, failure }) in self.0.iter().enumerate() {
-            let separator = if position == 0 { "" } else { "; " };
-            write!(f, "{separator}{replica}: {failure}")?;
-        }
-        Ok(())
+/// Returns `a: unreachable; b: …`.
+fn describe(attempts: &[Attempt]) -> String {
+    if attempts.is_empty() {
+        return "no node has it".to_owned();
     }
+    let describe = |Attempt { replica, failure }: &Attempt| format!("{replica}: {failure}");
+    attempts.iter().map(describe).collect::<Vec<_>>().join("; ")
 }
 
 #[cfg(test)]

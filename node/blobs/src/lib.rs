@@ -29,6 +29,5 @@ pub mod store;
 pub use client::Client;
 pub use digest::Digest;
 pub use image::image_from_config;
-pub use receive::receive;
 pub use server::Service;
 pub use store::{MAX_ARTEFACT_BYTES, Object, Store};

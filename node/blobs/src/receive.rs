@@ -5,39 +5,11 @@
 //! it is resumable.
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt as _};
 
 use super::{
     digest::Digest,
     store::{self, Store, Stored, Upload},
 };
-
-/// An upload failed in the store or at the sender.
-#[derive(Debug, thiserror::Error)]
-pub enum Error<E> {
-    #[error("cannot store the upload")]
-    Store(#[from] store::Error),
-    #[error("the upload was interrupted")]
-    Sender { source: E },
-}
-
-/// Stores a stream of chunks. If `expected` is set, the digest must match it.
-///
-/// The caller must apply a timeout between chunks.
-pub async fn receive<E>(
-    store: &Store,
-    chunks: impl Stream<Item = Result<Bytes, E>>,
-    expected: Option<Digest>,
-) -> Result<Stored, Error<E>> {
-    let mut incoming = Incoming::begin(store).await?;
-    let mut chunks = std::pin::pin!(chunks);
-    while let Some(chunk) = chunks.next().await {
-        incoming
-            .write(chunk.map_err(|source| Error::Sender { source })?)
-            .await?;
-    }
-    Ok(incoming.finish(expected).await?)
-}
 
 /// An [`Upload`] for asynchronous callers.
 pub struct Incoming {
@@ -123,10 +95,6 @@ pub async fn blocking<T: Send + 'static>(
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use std::convert::Infallible;
-
-    use futures::stream;
-
     use super::*;
     use crate::digest;
 
@@ -136,19 +104,19 @@ mod tests {
         (dir, store)
     }
 
-    fn chunks(parts: &[&'static str]) -> Vec<Result<Bytes, Infallible>> {
-        parts
-            .iter()
-            .map(|part| Ok(Bytes::from_static(part.as_bytes())))
-            .collect()
+    async fn begin(store: &Store, parts: &[&'static str]) -> Result<Incoming, store::Error> {
+        let mut incoming = Incoming::begin(store).await?;
+        for part in parts {
+            incoming.write(Bytes::from_static(part.as_bytes())).await?;
+        }
+        Ok(incoming)
     }
 
     #[tokio::test]
     async fn chunks_become_one_object() {
         let (_dir, store) = store(100);
-        let stored = receive(&store, stream::iter(chunks(&["ab", "", "c"])), None)
-            .await
-            .unwrap();
+        let incoming = begin(&store, &["ab", "", "c"]).await.unwrap();
+        let stored = incoming.finish(None).await.unwrap();
         assert_eq!(stored.digest, digest::of(b"abc"));
         assert_eq!(stored.size, 3);
         assert!(store.has(&stored.digest));
@@ -158,21 +126,14 @@ mod tests {
     async fn mismatched_oversized_and_interrupted_uploads_are_not_stored() {
         let (dir, store) = store(4);
         let wrong = Some(digest::of(b"other"));
-        let mismatch = receive(&store, stream::iter(chunks(&["abc"])), wrong).await;
-        assert!(matches!(
-            mismatch,
-            Err(Error::Store(store::Error::Mismatch { .. }))
-        ));
+        let mismatch = begin(&store, &["abc"]).await.unwrap().finish(wrong).await;
+        assert!(matches!(mismatch, Err(store::Error::Mismatch { .. })));
 
-        let large = receive(&store, stream::iter(chunks(&["abc", "de"])), None).await;
-        assert!(matches!(
-            large,
-            Err(Error::Store(store::Error::TooLarge { largest: 4 }))
-        ));
+        let large = begin(&store, &["abc", "de"]).await;
+        assert!(matches!(large, Err(store::Error::TooLarge { largest: 4 })));
 
-        let broken = stream::iter([Ok(Bytes::from_static(b"ab")), Err("gone")]);
-        let broken = receive(&store, broken, None).await;
-        assert!(matches!(broken, Err(Error::Sender { source: "gone" })));
+        let interrupted = begin(&store, &["ab"]).await.unwrap();
+        drop(interrupted);
 
         assert_eq!(store.list().unwrap(), []);
         assert_eq!(

@@ -5,13 +5,13 @@
 //! the stream ends with DATA_LOSS. The client would detect the damage too, but this way the copy is
 //! replaced instead of being served again.
 
-use std::{fs::File, io::Read as _, pin::Pin};
+use std::{fs::File, io::Read as _, pin::Pin, sync::atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
 use fleet_proto::internal::{
     Chunk, FetchRequest, HasRequest, HasResponse, Object, blobs_server::Blobs,
 };
-use futures::{Stream, stream};
+use futures::{Stream, StreamExt as _, stream};
 use tonic::{Request, Response, Status};
 
 use super::{
@@ -75,29 +75,38 @@ impl Blobs for Service {
     ) -> Result<Response<Self::FetchStream>, Status> {
         let FetchRequest { digest, offset } = request.into_inner();
         let digest = parse(&digest)?;
-        let store = self.store.clone();
-        let download = blocking(move || Download::open(store, digest, offset))
-            .await
-            .map_err(status)?;
-        let Some(download) = download else {
+        let (store, name) = (self.store.clone(), digest.clone());
+        let open = move || Ok(store.open_unverified(&name)?.zip(store.size(&name)?));
+        let Some((file, total)) = blocking(open).await.map_err(status)? else {
             return Err(Status::not_found("this node does not have the object"));
         };
-        if offset > download.total {
+        if offset > total {
             return Err(Status::out_of_range(
                 "the object is shorter than the offset",
             ));
         }
+        let download = Download {
+            store: self.store.clone(),
+            digest,
+            file,
+            hasher: Hasher::default(),
+            skip: offset,
+        };
         let chunks = stream::try_unfold(download, |mut download| async move {
-            let (chunk, download) = blocking(move || Ok((download.next()?, download)))
-                .await
-                .map_err(status)?;
-            match chunk {
-                NextMessage::Chunk(chunk) => Ok(Some((chunk, download))),
-                NextMessage::End => Ok(None),
-                NextMessage::Damaged => Err(Status::data_loss("this node's copy is damaged")),
+            let read = blocking(move || Ok((download.next()?, download))).await;
+            let (data, download) = read.map_err(status)?;
+            if let Some(data) = data {
+                return Ok(Some((Chunk { data, total: 0 }, download)));
             }
+            if !blocking(move || download.verify()).await.map_err(status)? {
+                return Err(Status::data_loss("this node's copy is damaged"));
+            }
+            Ok(None)
         });
-        Ok(Response::new(Box::pin(chunks)))
+        // The first message has the size of the object and no data.
+        let data = Bytes::new();
+        let first = stream::iter([Ok(Chunk { data, total })]);
+        Ok(Response::new(Box::pin(first.chain(chunks))))
     }
 }
 
@@ -106,88 +115,40 @@ struct Download {
     store: Store,
     digest: Digest,
     file: File,
-    /// `None` after the digest was checked.
-    hasher: Option<Hasher>,
+    hasher: Hasher,
     /// The number of bytes before the requested offset, which are hashed but not sent.
     skip: u64,
-    total: u64,
-    /// Whether the first message, which has the size of the object and no data, was sent.
-    sent_total: bool,
-}
-
-enum NextMessage {
-    Chunk(Chunk),
-    End,
-    Damaged,
 }
 
 impl Download {
-    fn open(store: Store, digest: Digest, offset: u64) -> Result<Option<Self>, store::Error> {
-        let (Some(file), Some(total)) = (store.open_unverified(&digest)?, store.size(&digest)?)
-        else {
-            return Ok(None);
-        };
-        let hasher = Some(Hasher::default());
-        Ok(Some(Self {
-            store,
-            digest,
-            file,
-            hasher,
-            skip: offset,
-            total,
-            sent_total: false,
-        }))
-    }
-
-    fn next(&mut self) -> Result<NextMessage, store::Error> {
-        if !self.sent_total {
-            self.sent_total = true;
-            return Ok(NextMessage::Chunk(Chunk {
-                data: Bytes::new(),
-                total: self.total,
-            }));
-        }
-        let mut buffer = vec![0; CHUNK];
+    /// Returns the next bytes to send, or `None` at the end of the file.
+    fn next(&mut self) -> Result<Option<Bytes>, store::Error> {
         loop {
-            let read = self.read(&mut buffer)?;
-            if read == 0 {
-                return self.end();
+            let mut chunk = Vec::with_capacity(CHUNK);
+            let read = (&self.file).take(CHUNK as u64).read_to_end(&mut chunk);
+            if read.map_err(|source| store::Error::Source { source })? == 0 {
+                return Ok(None);
             }
-            if let Some(hasher) = &mut self.hasher {
-                hasher.update(&buffer[..read]);
-            }
-            let skipped = self.skip.min(read as u64);
+            self.hasher.update(&chunk);
+            let skipped = self.skip.min(chunk.len() as u64);
             self.skip -= skipped;
             // `skipped` is at most the length of the chunk, so the cast is safe.
-            let skipped = skipped as usize;
-            if skipped < read {
-                buffer.truncate(read);
-                let data = Bytes::from(buffer).slice(skipped..);
-                self.store
-                    .sent_bytes()
-                    .fetch_add(data.len() as u64, std::sync::atomic::Ordering::Relaxed);
-                return Ok(NextMessage::Chunk(Chunk { data, total: 0 }));
+            let data = Bytes::from(chunk).slice(skipped as usize..);
+            if !data.is_empty() {
+                let sent_bytes = self.store.sent_bytes();
+                sent_bytes.fetch_add(data.len() as u64, Relaxed);
+                return Ok(Some(data));
             }
         }
     }
 
-    fn read(&mut self, buffer: &mut [u8]) -> Result<usize, store::Error> {
-        loop {
-            match self.file.read(buffer) {
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-                result => return result.map_err(|source| store::Error::Source { source }),
-            }
+    /// Returns whether the file was intact, and quarantines it if not.
+    fn verify(self) -> Result<bool, store::Error> {
+        let is_intact = self.hasher.finish() == self.digest;
+        if !is_intact {
+            self.store.quarantine(&self.digest)?;
         }
-    }
-
-    fn end(&mut self) -> Result<NextMessage, store::Error> {
-        match self.hasher.take().map(Hasher::finish) {
-            Some(found) if found != self.digest => {
-                self.store.quarantine(&self.digest)?;
-                Ok(NextMessage::Damaged)
-            }
-            _ => Ok(NextMessage::End),
-        }
+        Ok(is_intact)
     }
 }
 

@@ -111,7 +111,9 @@ impl Store {
     /// Starts an upload. If it is dropped before [`Upload::finish`], its file is removed.
     pub fn begin_upload(&self) -> Result<Upload, Error> {
         let number = self.inner.next_upload.fetch_add(1, Ordering::Relaxed);
-        Upload::begin(self.clone(), self.inner.incoming.join(number.to_string()))
+        let path = self.inner.incoming.join(number.to_string());
+        let file = File::create_new(&path).map_err(Error::io("create", &path))?;
+        Ok(Upload::new(self.clone(), file, path, None))
     }
 
     /// Fails if writing `bytes` would use the disk space that is kept free for the Raft log.

@@ -69,14 +69,7 @@ impl Store {
         file.seek(io::SeekFrom::End(0))
             .map_err(Error::io("seek in", &path))?;
         drop(claim_guard);
-        Ok(Upload::resumed(
-            self.clone(),
-            file,
-            path,
-            hasher,
-            offset,
-            claim,
-        ))
+        Ok(Upload::new(self.clone(), file, path, Some(claim)).after(offset, hasher))
     }
 
     /// Removes expired partial uploads.

@@ -45,44 +45,24 @@ impl std::io::Write for Upload {
 }
 
 impl Upload {
-    pub(super) fn begin(store: Store, path: PathBuf) -> Result<Self, Error> {
-        let file = File::options()
-            .create_new(true)
-            .write(true)
-            .open(&path)
-            .map_err(Error::io("create", &path))?;
-        Ok(Self {
+    /// `file` is at `path`. Only a resumable upload has a `claim`.
+    pub(super) fn new(store: Store, file: File, path: PathBuf, claim: Option<Claim>) -> Self {
+        Self {
             store,
             file,
             path,
             hasher: Hasher::default(),
             written: 0,
-            claim: None,
-            raised_limit: 0,
-            failed: false,
-        })
-    }
-
-    /// Continues an upload. `file` contains its first `written` bytes, which `hasher` has
-    /// processed.
-    pub(super) fn resumed(
-        store: Store,
-        file: File,
-        path: PathBuf,
-        hasher: Hasher,
-        written: u64,
-        claim: Claim,
-    ) -> Self {
-        Self {
-            store,
-            file,
-            path,
-            hasher,
-            written,
-            claim: Some(claim),
+            claim,
             raised_limit: 0,
             failed: false,
         }
+    }
+
+    /// Continues after the `written` bytes that the file already has, which `hasher` has processed.
+    pub(super) fn after(mut self, written: u64, hasher: Hasher) -> Self {
+        (self.written, self.hasher) = (written, hasher);
+        self
     }
 
     /// Accepts an object of up to `bytes`, even if that exceeds the limit of the store.

@@ -145,10 +145,6 @@ impl RaftStateMachine<TypeConfig> for Applier {
         self.apply_batch(&mut batch)
     }
 
-    async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<Builder> {
-        Some(self.get_snapshot_builder().await)
-    }
-
     async fn get_snapshot_builder(&mut self) -> Builder {
         // No entry is being applied here, so the view and the metadata are consistent.
         Builder {

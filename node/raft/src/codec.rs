@@ -44,6 +44,15 @@ impl From<DecodeError> for std::io::Error {
     }
 }
 
+/// Returns a field that the message must contain.
+pub(super) fn required<T>(
+    value: Option<T>,
+    message: &'static str,
+    field: &'static str,
+) -> Result<T, DecodeError> {
+    value.ok_or(DecodeError::Missing { message, field })
+}
+
 /// Encodes a value for the database: version byte, then the message.
 pub(super) fn to_value(message: &impl Message) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + message.encoded_len());
@@ -88,10 +97,7 @@ pub(super) fn vote_required(
     vote: Option<&proto::RaftVote>,
     message: &'static str,
 ) -> Result<Vote, DecodeError> {
-    vote.map(vote_from_proto).ok_or(DecodeError::Missing {
-        message,
-        field: "vote",
-    })
+    required(vote, message, "vote").map(vote_from_proto)
 }
 
 // === log id ===
@@ -163,10 +169,7 @@ pub(super) fn stored_membership_from_proto(
     membership: proto::RaftStoredMembership,
 ) -> Result<StoredMembership, DecodeError> {
     let log_id = membership.log_id.as_ref().map(log_id_from_proto);
-    let membership = membership.membership.ok_or(DecodeError::Missing {
-        message: "RaftStoredMembership",
-        field: "membership",
-    })?;
+    let membership = required(membership.membership, "RaftStoredMembership", "membership")?;
     Ok(StoredMembership::new(
         log_id,
         membership_from_proto(membership)?,
@@ -191,16 +194,8 @@ pub(super) fn entry_to_proto(entry: &Entry) -> proto::RaftEntry {
 }
 
 pub(super) fn entry_from_proto(entry: proto::RaftEntry) -> Result<Entry, DecodeError> {
-    let missing = |field| DecodeError::Missing {
-        message: "RaftEntry",
-        field,
-    };
-    let log_id = entry
-        .log_id
-        .as_ref()
-        .map(log_id_from_proto)
-        .ok_or(missing("log_id"))?;
-    let payload = match entry.content.ok_or(missing("content"))? {
+    let log_id = log_id_from_proto(&required(entry.log_id, "RaftEntry", "log_id")?);
+    let payload = match required(entry.content, "RaftEntry", "content")? {
         Content::Blank(_) => Payload::Blank,
         Content::Proposal(proposal) => Payload::Normal(Proposal {
             time_ms: proposal.time_ms,
@@ -224,14 +219,10 @@ pub(super) fn header_to_proto(cluster_id: &str, meta: &SnapshotMeta) -> proto::R
 pub(super) fn header_from_proto(
     header: proto::RaftSnapshotHeader,
 ) -> Result<SnapshotMeta, DecodeError> {
-    let missing = |field| DecodeError::Missing {
-        message: "RaftSnapshotHeader",
-        field,
-    };
-    let last_log_id = header.last_log_id.as_ref().ok_or(missing("last_log_id"))?;
-    let membership = header.membership.ok_or(missing("membership"))?;
+    let last_log_id = required(header.last_log_id, "RaftSnapshotHeader", "last_log_id")?;
+    let membership = required(header.membership, "RaftSnapshotHeader", "membership")?;
     Ok(SnapshotMeta {
-        last_log_id: Some(log_id_from_proto(last_log_id)),
+        last_log_id: Some(log_id_from_proto(&last_log_id)),
         last_membership: stored_membership_from_proto(membership)?,
     })
 }

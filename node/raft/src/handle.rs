@@ -12,7 +12,7 @@ use super::checkpoints::Checkpoints;
 use super::error::{FailedReason, ReadError};
 use super::fault::Fault;
 use super::leadership::{LeaderContact, Leadership};
-use super::log_store::{CounterReader, Counters};
+use super::log_store::{Counters, DiskStatus};
 use super::options::{Clock, RemovalReasonLookup, Timers};
 use super::snapshot::SnapshotDir;
 use super::transport::{CallMetadata, Pool};
@@ -35,7 +35,6 @@ pub(super) struct Core {
     pub(super) pool: Pool,
     pub(super) proposals: super::proposal_queue::Queue,
     pub(super) snapshots: SnapshotDir,
-    pub(super) snapshot_bytes_per_second: u64,
     /// Recent states, kept so that replicas can be compared at the same index.
     pub(super) checkpoints: Checkpoints,
     /// The version of the state's encoding.
@@ -44,7 +43,7 @@ pub(super) struct Core {
     /// Set if the log was rebuilt after damage, and at the start of this process still lacked
     /// entries that it had lost.
     pub(super) repair: Option<RaftRepair>,
-    pub(super) counter_reader: CounterReader,
+    pub(super) disk_status: Arc<DiskStatus>,
     pub(super) compactor: super::log_store::Compactor,
     pub(super) applied: watch::Receiver<u64>,
     pub(super) leadership: watch::Receiver<Leadership>,
@@ -125,7 +124,7 @@ impl Handle {
 
     /// Returns the statistics of the log store since the start of the process.
     pub fn counters(&self) -> Counters {
-        self.0.counter_reader.counters()
+        self.0.disk_status.counters()
     }
 
     /// Requests a snapshot, which is written in the background.

@@ -20,7 +20,7 @@ pub(super) fn read(io: &dyn LogIo) -> io::Result<Option<RaftIdentity>> {
 }
 
 /// Writes the identity of a new store durably.
-pub fn write(io: &dyn LogIo, cluster_id: &str, node_id: u64) -> io::Result<()> {
+pub(crate) fn write(io: &dyn LogIo, cluster_id: &str, node_id: u64) -> io::Result<()> {
     let identity = RaftIdentity {
         cluster_id: cluster_id.to_owned(),
         node_id,

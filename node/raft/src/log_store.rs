@@ -11,12 +11,12 @@
 mod flusher;
 mod io;
 mod mark;
+#[cfg(test)]
 mod memory;
 mod reader;
 mod recent;
 mod rocks;
 
-use std::convert::Infallible;
 use std::io::Result;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,18 +26,20 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::vote::RaftLeaderId;
 use prost::Message;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{oneshot, watch};
 
 pub use flusher::Counters;
-pub use io::{EntryVisitor, LogIo, Mark, MetaKey, Op};
-pub use memory::MemoryDisk;
+pub(crate) use flusher::DiskStatus;
+pub(crate) use io::{LogIo, Mark, MetaKey, Op};
+#[cfg(test)]
+pub(crate) use memory::MemoryDisk;
 pub(crate) use reader::LogReader;
-pub use rocks::Rocks;
+pub(crate) use rocks::Rocks;
 
 use super::codec;
 use super::options::FatalHook;
 use super::types::{Entry, LogId, TypeConfig, Vote};
-use flusher::{DiskStatus, Flusher, Request};
+use flusher::{Flusher, Request};
 use recent::EntryCache;
 
 /// The log storage for openraft.
@@ -45,7 +47,7 @@ pub(crate) struct LogStore {
     shared: Arc<Shared>,
     flusher: Flusher,
     on_fatal: FatalHook,
-    closed: Option<mpsc::Receiver<Infallible>>,
+    closed: CloseWaiter,
 }
 
 /// The state that the store shares with its readers.
@@ -61,7 +63,7 @@ struct Shared {
 struct OpenIo {
     io: Arc<dyn LogIo>,
     // Nothing is sent on it. It is declared after `io`, so it is dropped after it.
-    _open: mpsc::Sender<Infallible>,
+    _open: watch::Receiver<()>,
 }
 
 impl Deref for OpenIo {
@@ -74,14 +76,12 @@ impl Deref for OpenIo {
 
 /// Resolves when the store and all its readers are dropped, which releases the lock of the log
 /// database.
-pub(crate) struct CloseWaiter(Option<mpsc::Receiver<Infallible>>);
+#[derive(Clone)]
+pub(crate) struct CloseWaiter(watch::Sender<()>);
 
 impl CloseWaiter {
-    pub(crate) async fn wait(&mut self) {
-        if let Some(open) = &mut self.0 {
-            // Nothing is ever sent: this returns when the last sender is gone.
-            let _: Option<Infallible> = open.recv().await;
-        }
+    pub(crate) async fn wait(&self) {
+        self.0.closed().await;
     }
 }
 
@@ -113,16 +113,6 @@ impl Summary {
     /// Whether the store has lost durable entries or a durable vote.
     pub(crate) fn lost_data(&self) -> bool {
         self.last_index < self.mark.index || self.term < self.mark.term
-    }
-}
-
-/// Reads the flusher's statistics. It may outlive the store.
-#[derive(Clone)]
-pub(super) struct CounterReader(Arc<DiskStatus>);
-
-impl CounterReader {
-    pub(super) fn counters(&self) -> Counters {
-        self.0.counters()
     }
 }
 
@@ -163,7 +153,7 @@ impl LogStore {
             }
         }
         let status = Arc::new(DiskStatus::default());
-        let (open, closed) = mpsc::channel(1);
+        let (closed, open) = watch::channel(());
         let io = OpenIo { io, _open: open };
         let flusher = Flusher::start(io.clone(), status.clone(), on_fatal.clone(), mark)?;
         let shared = Arc::new(Shared {
@@ -175,18 +165,18 @@ impl LogStore {
             shared,
             flusher,
             on_fatal,
-            closed: Some(closed),
+            closed: CloseWaiter(closed),
         };
         Ok((store, summary))
     }
 
-    /// Returns a [`CloseWaiter`] for this store. Only the first call gets one that really waits.
-    pub(super) fn closed(&mut self) -> CloseWaiter {
-        CloseWaiter(self.closed.take())
+    pub(super) fn closed(&self) -> CloseWaiter {
+        self.closed.clone()
     }
 
-    pub(super) fn counter_reader(&self) -> CounterReader {
-        CounterReader(self.shared.status.clone())
+    /// The result may outlive the store.
+    pub(super) fn disk_status(&self) -> Arc<DiskStatus> {
+        self.shared.status.clone()
     }
 
     pub(super) fn compactor(&self) -> Compactor {

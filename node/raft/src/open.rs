@@ -28,21 +28,15 @@ pub struct Consensus {
     threads: Threads,
 }
 
-/// The runtime of a node. `None` if it uses the caller's runtime.
+/// The runtime of a node. It is `None` only while it is dropped.
 struct Threads(Option<Runtime>);
 
-impl Threads {
-    fn stop(&mut self) {
+impl Drop for Threads {
+    fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
             // Blocking on a runtime's shutdown is not allowed inside another runtime.
             runtime.shutdown_background();
         }
-    }
-}
-
-impl Drop for Threads {
-    fn drop(&mut self) {
-        self.stop();
     }
 }
 
@@ -72,7 +66,7 @@ impl Consensus {
 
     /// Starts a node on a store that already has an identity (its cluster id and node id). Tests
     /// pass an in-memory store.
-    pub async fn start(
+    pub(crate) async fn start(
         options: Options,
         io: Arc<dyn LogIo>,
         machine: impl StateMachine,
@@ -80,16 +74,19 @@ impl Consensus {
         let identity =
             identity::read(io.as_ref()).map_err(|error| to_open_error(&options, error))?;
         identity::check(identity, &options)?;
-        let threads = create_threads(&options)?;
-        let (handle, closed) = match &threads.0 {
-            None => open_log_and_start(options, io, machine).await?,
-            Some(runtime) => {
-                let started = runtime
-                    .spawn(open_log_and_start(options, io, machine))
-                    .await;
-                started.map_err(|error| OpenError::Start(error.to_string()))??
-            }
-        };
+        // Raft has a thread of its own. On a shared one, other work could delay heartbeats and cause
+        // elections.
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(1)
+            .thread_name("raft")
+            .enable_all()
+            .build()
+            .map_err(|error| to_open_error(&options, error))?;
+        let started = runtime.spawn(open_log_and_start(options, io, machine));
+        let threads = Threads(Some(runtime));
+        let (handle, closed) = started
+            .await
+            .map_err(|error| OpenError::Start(error.to_string()))??;
         Ok(Self {
             handle,
             closed,
@@ -105,22 +102,17 @@ impl Consensus {
     /// again.
     #[cfg(test)]
     pub(super) async fn kill(self) {
-        let Self {
-            handle,
-            mut closed,
-            mut threads,
-        } = self;
-        threads.stop();
+        drop(self.threads);
         // Drop the handle before waiting for the log to close. It keeps connections alive, and
         // requests that are queued on them hold log readers.
-        drop(handle);
-        closed.wait().await;
+        drop(self.handle);
+        self.closed.wait().await;
     }
 
     /// Stops the node and waits until the log is closed. Killing the process is equally safe for
     /// the data. But RocksDB aborts a process that returns from `main` while the database is still
     /// closing, so call this first.
-    pub async fn shutdown(mut self) {
+    pub async fn shutdown(self) {
         self.handle.stop().await;
         if tokio::time::timeout(CLOSE_TIMEOUT, self.closed.wait())
             .await
@@ -128,7 +120,7 @@ impl Consensus {
         {
             tracing::warn!("the log is still in use");
         }
-        self.threads.stop();
+        drop(self.threads);
     }
 }
 
@@ -148,9 +140,9 @@ async fn open_log_and_start(
     machine: impl StateMachine,
 ) -> Result<(Handle, CloseWaiter), OpenError> {
     let repair = repair::unfinished(io.as_ref()).map_err(|error| to_open_error(&options, error))?;
-    let (mut store, summary) = LogStore::open(io, options.on_fatal.clone())
+    let (store, summary) = LogStore::open(io, options.on_fatal.clone())
         .map_err(|error| to_open_error(&options, error))?;
-    let mut closed = store.closed();
+    let closed = store.closed();
     match start_raft(options, store, summary, repair, machine).await {
         Ok(handle) => Ok((handle, closed)),
         Err(error) => {
@@ -182,9 +174,8 @@ async fn start_raft(
         pool: pool.clone(),
         call_metadata: call_metadata.clone(),
         append_timeout: options.timers.election_max,
-        snapshot_bytes_per_second: options.snapshot_bytes_per_second,
     };
-    let (counter_reader, compactor) = (store.counter_reader(), store.compactor());
+    let (disk_status, compactor) = (store.disk_status(), store.compactor());
     let (applied_tx, applied) = watch::channel(0);
     let applier = Applier::new(machine, snapshots.clone(), applied_tx);
     let checkpoints = applier.checkpoints();
@@ -207,12 +198,11 @@ async fn start_raft(
         pool,
         proposals: super::proposal_queue::Queue::default(),
         snapshots,
-        snapshot_bytes_per_second: options.snapshot_bytes_per_second,
         checkpoints,
         state_format: options.state_format,
         fault: watch::Sender::new(None),
         repair,
-        counter_reader,
+        disk_status,
         compactor,
         applied,
         leadership: status.leadership,
@@ -232,19 +222,4 @@ async fn open_database(
     let opened = tokio::task::spawn_blocking(move || open(&options)).await;
     let rocks = opened.map_err(|error| OpenError::Start(error.to_string()))??;
     Ok(Arc::new(rocks))
-}
-
-/// Creates a runtime for Raft alone. On shared threads, other work could delay heartbeats and
-/// cause elections.
-fn create_threads(options: &Options) -> Result<Threads, OpenError> {
-    if options.threads == 0 {
-        return Ok(Threads(None));
-    }
-    Builder::new_multi_thread()
-        .worker_threads(options.threads)
-        .thread_name("raft")
-        .enable_all()
-        .build()
-        .map(|runtime| Threads(Some(runtime)))
-        .map_err(|error| to_open_error(options, error))
 }

@@ -47,14 +47,9 @@ pub struct Options {
     /// The number of entries kept below a snapshot, so that a briefly absent follower catches up
     /// from the log.
     pub keep_entries: u64,
-    /// Cap on the bytes per second of one snapshot being sent, so that it does not starve the
-    /// append streams on the same link.
-    pub snapshot_bytes_per_second: u64,
     /// The version of the state's encoding. Replicas compare state hashes only if they have the
     /// same version.
     pub state_format: u32,
-    /// The number of threads of Raft's own runtime. With 0, it uses the caller's runtime.
-    pub threads: usize,
     /// Connects to other nodes. `None` uses plain TCP, for tests. The server must verify that a
     /// call comes from the node that the call names as its sender.
     pub connect: Option<Connect>,
@@ -84,9 +79,7 @@ impl Options {
             timers: Timers::default(),
             snapshot_every: 10_000,
             keep_entries: 2_000,
-            snapshot_bytes_per_second: 128 * 1024 * 1024,
             state_format: 0,
-            threads: 1,
             connect: None,
             clock: Arc::new(wall_clock),
             removal_reason: Arc::new(|_| None),

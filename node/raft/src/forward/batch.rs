@@ -1,5 +1,6 @@
 //! Commits batches of proposals, on this node or through the leader.
 
+use std::error::Error as _;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -262,12 +263,6 @@ fn never_arrived(status: &Status) -> bool {
     if refused.contains(&status.code()) {
         return true;
     }
-    let mut cause: Option<&(dyn std::error::Error + 'static)> = std::error::Error::source(status);
-    while let Some(error) = cause {
-        if error.is::<tonic::ConnectError>() {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
+    let mut causes = std::iter::successors(status.source(), |&cause| cause.source());
+    causes.any(|cause| cause.is::<tonic::ConnectError>())
 }

@@ -61,7 +61,7 @@ pub struct Counters {
 
 /// The first failure of the disk, if any, and the counters. The store and its flusher share it.
 #[derive(Default)]
-pub(super) struct DiskStatus {
+pub(crate) struct DiskStatus {
     failure: OnceLock<String>,
     fsyncs: AtomicU64,
     entries: AtomicU64,
@@ -84,7 +84,7 @@ impl DiskStatus {
         }
     }
 
-    pub(super) fn counters(&self) -> Counters {
+    pub(crate) fn counters(&self) -> Counters {
         Counters {
             fsyncs: self.fsyncs.load(Ordering::Relaxed),
             appended_entries: self.entries.load(Ordering::Relaxed),

@@ -1,7 +1,7 @@
 //! The storage interface below the log store.
 //!
 //! [`super::LogStore`] runs unchanged on RocksDB ([`super::Rocks`]) and on an in-memory disk that
-//! distinguishes written from synced data ([`super::MemoryDisk`]). So tests of crashes and failed
+//! distinguishes written from synced data (`MemoryDisk`). So tests of crashes and failed
 //! syncs exercise the production code.
 
 use std::io;
@@ -14,7 +14,7 @@ use crate::types::{Entry, LogId, Vote};
 
 /// The keys of the metadata that is stored with the log. Their names on disk never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum MetaKey {
+pub(crate) enum MetaKey {
     /// The cluster and node that own the store. Written once.
     Identity,
     Vote,
@@ -28,7 +28,7 @@ pub enum MetaKey {
 
 impl MetaKey {
     /// The key on disk.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             MetaKey::Identity => "identity",
             MetaKey::Vote => "vote",
@@ -41,7 +41,7 @@ impl MetaKey {
 
 /// One change of the disk.
 #[derive(Debug, Clone)]
-pub enum Op {
+pub(crate) enum Op {
     /// Stores the entry at an index.
     PutEntry(u64, Bytes),
     /// Removes a suffix of the log: few entries, removed one by one.
@@ -69,16 +69,16 @@ impl Op {
 
 /// The highest durable index and term. It is stored apart from the log, so that a node detects a
 /// log that lost its tail or a vote that was rolled back. See [`super::mark`].
-pub type Mark = fleet_proto::internal::RaftMark;
+pub(crate) type Mark = fleet_proto::internal::RaftMark;
 
 /// Receives each entry of a scan. `Break` ends the scan.
-pub type EntryVisitor<'a> = dyn FnMut(u64, Bytes) -> io::Result<ControlFlow<()>> + 'a;
+pub(crate) type EntryVisitor<'a> = dyn FnMut(u64, Bytes) -> io::Result<ControlFlow<()>> + 'a;
 
 /// The disk of one Raft log.
 ///
 /// Writes are atomic and ordered, and reads see them when `write` returns. They are durable only
 /// after a later `sync` returns. A crash keeps a prefix of the writes.
-pub trait LogIo: Send + Sync + 'static {
+pub(crate) trait LogIo: Send + Sync + 'static {
     /// Applies `ops` atomically.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ use super::io::{EntryVisitor, LogIo, Mark, MetaKey, Op};
 
 /// A disk with a written and a synced state. Clones share the same disk.
 #[derive(Debug, Clone, Default)]
-pub struct MemoryDisk {
+pub(crate) struct MemoryDisk {
     shared: Arc<Shared>,
 }
 
@@ -44,13 +44,13 @@ struct Contents {
 }
 
 impl MemoryDisk {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::default()
     }
 
     /// Returns a copy of the disk as after a power failure that only the first `surviving` unsynced
     /// writes survived. The original is unchanged, so an open store can continue to use it.
-    pub fn crash(&self, surviving: usize) -> MemoryDisk {
+    pub(crate) fn crash(&self, surviving: usize) -> MemoryDisk {
         let state = self.lock();
         let mut contents = state.synced.clone();
         for ops in state.unsynced.iter().take(surviving) {
@@ -70,32 +70,27 @@ impl MemoryDisk {
         }
     }
 
-    /// Returns the number of unsynced writes.
-    pub fn unsynced(&self) -> usize {
-        self.lock().unsynced.len()
-    }
-
     /// Blocks or unblocks syncs, to simulate a busy disk.
-    pub fn set_syncs_blocked(&self, syncs_blocked: bool) {
+    pub(crate) fn set_syncs_blocked(&self, syncs_blocked: bool) {
         self.lock().syncs_blocked = syncs_blocked;
         self.shared.syncs_unblocked.notify_all();
     }
 
     /// Lets the next `successes` syncs succeed and fails the following one. Like a real kernel, the
     /// disk then reports success again but loses all further writes.
-    pub fn fail_sync_after(&self, successes: u64) {
+    pub(crate) fn fail_sync_after(&self, successes: u64) {
         self.lock().fail_after = Some(successes);
     }
 
     /// Overwrites a metadata value durably, to simulate bit rot.
-    pub fn corrupt_meta(&self, key: MetaKey, value: Bytes) {
+    pub(crate) fn corrupt_meta(&self, key: MetaKey, value: Bytes) {
         let mut state = self.lock();
         state.written.meta.insert(key, value.clone());
         state.synced.meta.insert(key, value);
     }
 
     /// Returns the number of successful syncs.
-    pub fn syncs(&self) -> u64 {
+    pub(crate) fn syncs(&self) -> u64 {
         self.lock().syncs
     }
 

@@ -19,14 +19,14 @@ const META: &str = "meta";
 const MARK_FILE: &str = "durable-mark";
 
 /// An open database. Only one process can open it for writing at a time.
-pub struct Rocks {
+pub(crate) struct Rocks {
     db: DB,
     mark: MarkFile,
 }
 
 impl Rocks {
     /// Whether `dir` contains a database.
-    pub fn exists(dir: &Path) -> bool {
+    pub(crate) fn exists(dir: &Path) -> bool {
         // This file points to the RocksDB manifest. Without it, nothing can be recovered.
         dir.join("CURRENT").exists()
     }
@@ -35,7 +35,7 @@ impl Rocks {
     ///
     /// # Errors
     /// If it is missing and `create` is not set, another process has it open, or it is damaged.
-    pub fn open(dir: &Path, create: bool) -> io::Result<Self> {
+    pub(crate) fn open(dir: &Path, create: bool) -> io::Result<Self> {
         if create {
             std::fs::create_dir_all(dir)?;
         }
@@ -65,7 +65,7 @@ impl Rocks {
     }
 
     /// Opens the database in `dir` read-only. Its write-ahead log is replayed in memory.
-    pub fn open_to_read(dir: &Path) -> io::Result<Self> {
+    pub(crate) fn open_to_read(dir: &Path) -> io::Result<Self> {
         Self::read_only(dir, &database_options(false))
     }
 

@@ -1,11 +1,13 @@
 //! The directory of snapshot files, which tracks the current snapshot.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io::{self, BufReader, BufWriter};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fleet_proto::internal::RaftSnapshotHeader;
+use tempfile::NamedTempFile;
 
 use super::{SnapshotError, SnapshotFile};
 use crate::codec;
@@ -43,19 +45,12 @@ impl SnapshotDir {
         purged: Option<u64>,
     ) -> Result<Self, SnapshotError> {
         fs::create_dir_all(dir)?;
-        let mut names = Vec::new();
-        for entry in fs::read_dir(dir)? {
-            let path = entry?.path();
-            let name = path.file_name().unwrap_or_default().to_string_lossy();
-            if name.ends_with(TEMPORARY_SUFFIX) {
-                fs::remove_file(&path)?;
-            } else if name.ends_with(SUFFIX) {
-                names.push(path);
-            }
+        for path in files_ending_with(dir, TEMPORARY_SUFFIX)? {
+            fs::remove_file(path)?;
         }
-        // Names start with the zero-padded index, so the newest one sorts last.
-        names.sort();
-        let this = Self::empty(dir, cluster_id);
+        // `make_current` compares it with the path of a temporary file, which is absolute.
+        let this = Self::empty(&std::path::absolute(dir)?, cluster_id);
+        let names = files_ending_with(&this.inner.dir, SUFFIX)?;
         let newest = this.keep_newest_intact(names, purged)?;
         *this.lock() = newest;
         Ok(this)
@@ -70,16 +65,8 @@ impl SnapshotDir {
         cluster_id: &str,
     ) -> Result<Option<(SnapshotMeta, SnapshotFile)>, SnapshotError> {
         let this = Self::empty(dir, cluster_id);
-        let mut paths = Vec::new();
-        for entry in fs::read_dir(dir)? {
-            let path = entry?.path();
-            if path.to_string_lossy().ends_with(SUFFIX) {
-                paths.push(path);
-            }
-        }
-        paths.sort();
         let mut damage = None;
-        for path in paths.iter().rev() {
+        for path in files_ending_with(dir, SUFFIX)?.iter().rev() {
             let file = open(path)?;
             match this.verify(&file.file) {
                 Ok(meta) => return Ok(Some((meta, file))),
@@ -111,28 +98,13 @@ impl SnapshotDir {
         meta: &SnapshotMeta,
         view: &dyn SnapshotView,
     ) -> io::Result<SnapshotFile> {
-        let temporary = self.temporary_path("build");
-        let written = self.write_to(&temporary, meta, view);
-        if written.is_err() {
-            // The file may have filled the disk. If removing it fails, `Self::open` removes it
-            // after a restart.
-            let _ = fs::remove_file(&temporary);
-        }
-        written?;
-        self.publish(&temporary, meta)
-    }
-
-    fn write_to(
-        &self,
-        path: &Path,
-        meta: &SnapshotMeta,
-        view: &dyn SnapshotView,
-    ) -> io::Result<()> {
+        let temporary = self.temporary_file("build-")?;
         let header = codec::header_to_proto(&self.inner.cluster_id, meta);
-        let mut writer = Writer::new(BufWriter::new(File::create(path)?), &header)?;
+        let mut writer = Writer::new(BufWriter::new(temporary.as_file()), &header)?;
         view.write(&mut writer)?;
         let file = writer.finish()?.into_inner();
-        file.map_err(io::IntoInnerError::into_error)?.sync_all()
+        file.map_err(io::IntoInnerError::into_error)?.sync_all()?;
+        self.publish(temporary.path(), meta)
     }
 
     /// Makes a verified file the current snapshot, durably. Renames a temporary file of this
@@ -148,12 +120,10 @@ impl SnapshotDir {
         if file.path.parent() == Some(&self.inner.dir) {
             return self.publish(&file.path, meta);
         }
-        let temporary = self.temporary_path("copy");
-        let mut source = PositionedReader::new(&file.file);
-        let mut copy = File::create(&temporary)?;
-        io::copy(&mut source, &mut copy)?;
-        copy.sync_all()?;
-        self.publish(&temporary, meta)
+        let copy = self.temporary_file("copy-")?;
+        io::copy(&mut PositionedReader::new(&file.file), &mut copy.as_file())?;
+        copy.as_file().sync_all()?;
+        self.publish(copy.path(), meta)
     }
 
     /// Verifies a whole file, including its version and its cluster id.
@@ -170,14 +140,15 @@ impl SnapshotDir {
         codec::header_from_proto(header).map_err(|error| SnapshotError::Damaged(error.to_string()))
     }
 
-    /// A name for an unfinished file. [`Self::open`] removes such files after a restart.
-    pub(super) fn temporary_path(&self, purpose: &str) -> PathBuf {
-        use std::sync::atomic::{AtomicU64, Ordering};
-        static NEXT: AtomicU64 = AtomicU64::new(0);
-        let unique = NEXT.fetch_add(1, Ordering::Relaxed);
-        self.inner
-            .dir
-            .join(format!("{purpose}-{unique}{TEMPORARY_SUFFIX}"))
+    /// Creates an unfinished file. Dropping it removes it, because it may have filled the disk.
+    /// [`Self::open`] removes those that a crash has left.
+    pub(super) fn temporary_file(&self, prefix: &str) -> io::Result<NamedTempFile> {
+        tempfile::Builder::new()
+            .prefix(prefix)
+            .suffix(TEMPORARY_SUFFIX)
+            // As for any other file, the umask decides.
+            .permissions(Permissions::from_mode(0o666))
+            .tempfile_in(&self.inner.dir)
     }
 
     /// Renames a synced file to its final name, syncs the directory, and removes the older
@@ -246,6 +217,15 @@ impl SnapshotFile {
             PositionedReader::new(&self.file),
         ))?)
     }
+}
+
+/// The result is sorted. Names of snapshots start with the zero-padded index, so the newest is last.
+fn files_ending_with(dir: &Path, suffix: &str) -> io::Result<Vec<PathBuf>> {
+    let paths = fs::read_dir(dir)?.map(|entry| Ok(entry?.path()));
+    let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
+    paths.retain(|path| path.to_string_lossy().ends_with(suffix));
+    paths.sort();
+    Ok(paths)
 }
 
 fn open(path: &Path) -> io::Result<SnapshotFile> {

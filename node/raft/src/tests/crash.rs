@@ -134,7 +134,7 @@ async fn a_durable_vote_means_everything_before_it_is_durable() {
 async fn one_sync_completes_all_waiting_appends() {
     let disk = MemoryDisk::new();
     let mut store = open(&disk);
-    let counter_reader = store.counter_reader();
+    let disk_status = store.disk_status();
     disk.set_syncs_blocked(true);
     let first = append(&mut store, vec![entry(1, 1)]).await.unwrap();
     let mut last = None;
@@ -144,7 +144,7 @@ async fn one_sync_completes_all_waiting_appends() {
     disk.set_syncs_blocked(false);
     first.await.unwrap().unwrap();
     last.unwrap().await.unwrap().unwrap();
-    let counters = counter_reader.counters();
+    let counters = disk_status.counters();
     assert_eq!((counters.appended_entries, counters.batches), (200, 200));
     // Typically one sync for the appends before the first sync blocked, and one for all the rest.
     assert!(counters.fsyncs <= 3, "{counters:?}");

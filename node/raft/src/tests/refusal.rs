@@ -6,8 +6,9 @@ use fleet_proto::internal::{RaftVote, RaftVoteRequest};
 use tonic::Code;
 
 use super::harness::{Journal, NodeFixture, TIMEOUT, wait_until};
+use crate::log_store::Rocks;
 use crate::transport::{CallMetadata, Pool, Purpose};
-use crate::{Consensus, MAX_PROPOSAL_BYTES, OpenError, ProposeError, Rocks, read_stored_state};
+use crate::{Consensus, MAX_PROPOSAL_BYTES, OpenError, ProposeError, read_stored_state};
 
 async fn open_error(fixture: &NodeFixture) -> OpenError {
     fixture.try_open().await.err().expect("it was not refused")

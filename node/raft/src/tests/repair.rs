@@ -10,8 +10,9 @@ use fleet_proto::internal::{RaftVote, RaftVoteRequest};
 use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::harness::{Cluster, Journal, Node, NodeFixture, wait_until};
+use crate::log_store::{LogIo as _, Mark, Op, Rocks};
 use crate::transport::Purpose;
-use crate::{LogIo as _, Mark, Op, OpenError, Rocks, codec, read_stored_state};
+use crate::{OpenError, codec, read_stored_state};
 
 const MARK: &str = "durable-mark";
 

@@ -22,7 +22,7 @@ struct Guard {
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        let closed = &mut self.closed;
+        let closed = &self.closed;
         // Use a separate thread, because blocking a runtime's thread is not allowed.
         std::thread::scope(|scope| {
             scope.spawn(|| futures::executor::block_on(closed.wait()));
@@ -51,7 +51,7 @@ impl StoreBuilder<TypeConfig, LogStore, Applier, Guard> for InMemory {
 }
 
 fn stores(dir: TempDir, io: Arc<dyn LogIo>) -> (Guard, LogStore, Applier) {
-    let (mut store, summary) = LogStore::open(io, panic_on_fatal()).unwrap();
+    let (store, summary) = LogStore::open(io, panic_on_fatal()).unwrap();
     assert!(!summary.lost_data());
     let snapshots = SnapshotDir::open(&dir.path().join("snapshots"), "suite", None).unwrap();
     let applier = Applier::new(Journal::default(), snapshots, watch::channel(0).0);

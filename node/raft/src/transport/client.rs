@@ -28,8 +28,6 @@ pub(crate) struct NetworkFactory {
     /// How long an append may wait for its response. It must allow for a slow fsync on the
     /// follower. A dead connection is detected separately, by pings.
     pub(crate) append_timeout: Duration,
-    /// The rate limit for sending a snapshot.
-    pub(crate) snapshot_bytes_per_second: u64,
 }
 
 /// A client for one peer and one purpose: log entries, snapshots, or small calls such as heartbeats

@@ -12,7 +12,7 @@ use openraft::raft::{
 use tonic::Status;
 
 use crate::codec::{
-    DecodeError, entry_from_proto, entry_to_proto, log_id_from_proto, log_id_to_proto,
+    DecodeError, entry_from_proto, entry_to_proto, log_id_from_proto, log_id_to_proto, required,
     vote_from_proto, vote_required, vote_to_proto,
 };
 use crate::types::{LogId, TypeConfig};
@@ -63,18 +63,15 @@ pub(super) fn append_response_from_proto(
     response: RaftAppendResponse,
 ) -> Decoded<AppendResult<TypeConfig>> {
     use raft_append_response::Outcome;
-    match response.outcome {
-        None => Err(DecodeError::Missing {
-            message: "RaftAppendResponse",
-            field: "outcome",
-        }),
-        Some(Outcome::Matched(matched)) => Ok(Ok(id_from_proto(matched.log_id.as_ref()))),
-        Some(Outcome::Conflict(id)) => Ok(Err(AppendError::Conflict {
+    let outcome = required(response.outcome, "RaftAppendResponse", "outcome")?;
+    Ok(match outcome {
+        Outcome::Matched(matched) => Ok(id_from_proto(matched.log_id.as_ref())),
+        Outcome::Conflict(id) => Err(AppendError::Conflict {
             log_id: log_id_from_proto(&id),
             hint: None,
-        })),
-        Some(Outcome::HigherVote(vote)) => Ok(Err(AppendError::HigherVote(vote_from_proto(&vote)))),
-    }
+        }),
+        Outcome::HigherVote(vote) => Err(AppendError::HigherVote(vote_from_proto(&vote))),
+    })
 }
 
 // === vote ===
@@ -166,22 +163,19 @@ pub(super) fn transfer_response_from_proto(
     response: RaftTransferResponse,
 ) -> Decoded<TransferLeaderResponse<TypeConfig>> {
     use raft_transfer_response::Outcome;
-    let required = |vote: Option<RaftVote>| vote_required(vote.as_ref(), "RaftTransferVoteChanged");
-    match response.outcome {
-        None => Err(DecodeError::Missing {
-            message: "RaftTransferResponse",
-            field: "outcome",
+    let vote = |vote: Option<RaftVote>| vote_required(vote.as_ref(), "RaftTransferVoteChanged");
+    let outcome = required(response.outcome, "RaftTransferResponse", "outcome")?;
+    Ok(match outcome {
+        Outcome::Accepted(_) => Ok(()),
+        Outcome::VoteChanged(changed) => Err(TransferLeaderError::VoteChanged {
+            expected: vote(changed.expected)?,
+            actual: vote(changed.actual)?,
         }),
-        Some(Outcome::Accepted(_)) => Ok(Ok(())),
-        Some(Outcome::VoteChanged(changed)) => Ok(Err(TransferLeaderError::VoteChanged {
-            expected: required(changed.expected)?,
-            actual: required(changed.actual)?,
-        })),
-        Some(Outcome::NotFlushed(behind)) => Ok(Err(TransferLeaderError::LogNotFlushed {
+        Outcome::NotFlushed(behind) => Err(TransferLeaderError::LogNotFlushed {
             expected: id_from_proto(behind.expected.as_ref()),
             actual: id_from_proto(behind.actual.as_ref()),
-        })),
-    }
+        }),
+    })
 }
 
 fn id_to_proto(id: Option<&LogId>) -> Option<RaftLogId> {

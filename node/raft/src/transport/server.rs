@@ -1,7 +1,7 @@
 //! The gRPC service that other control nodes call.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use fleet_proto::internal::raft_server::{Raft as RaftRpc, RaftServer};
 use fleet_proto::internal::{
@@ -44,21 +44,18 @@ impl Handle {
     /// Returns the gRPC service for the node's server. The server should enable HTTP/2 keepalive
     /// and `tcp_nodelay`.
     pub fn service(&self) -> RaftServer<Service> {
-        RaftServer::new(Service::new(self.clone()))
+        let service = Service {
+            handle: self.clone(),
+            receiving: Arc::new(Semaphore::new(1)),
+            last_vote: Arc::default(),
+        };
+        RaftServer::new(service)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES)
     }
 }
 
 impl Service {
-    fn new(handle: Handle) -> Self {
-        Self {
-            handle,
-            receiving: Arc::new(Semaphore::new(1)),
-            last_vote: Arc::default(),
-        }
-    }
-
     fn check_caller<M>(&self, request: Request<M>) -> Result<M, Status> {
         self.check_and_identify_caller(request)
             .map(|(_, message)| message)
@@ -88,7 +85,7 @@ impl RaftRpc for Service {
     ) -> Result<Response<Self::AppendStream>, Status> {
         let (caller, requests) = self.check_and_identify_caller(request)?;
         // The error that ended the request stream, if any. It is sent after the last response.
-        let failure = Arc::new(Mutex::new(None));
+        let failure = Arc::new(OnceLock::new());
         let sender = AppendSender {
             service: self.clone(),
             caller,
@@ -99,7 +96,7 @@ impl RaftRpc for Service {
         let answers = raft
             .stream_append(requests)
             .map(|answer| answer.map(append_response_to_proto).map_err(stopped));
-        let last = futures::stream::once(async move { take_failure(&failure) })
+        let last = futures::stream::once(async move { failure.get().cloned() })
             .filter_map(|failure| async move { failure.map(Err) });
         Ok(Response::new(Box::pin(answers.chain(last))))
     }
@@ -196,8 +193,7 @@ impl RaftRpc for Service {
         let file = divergence::answer_fetch(&self.handle, index).await?;
         // Send a placeholder vote. The receiver of a fetched snapshot ignores it, because this node
         // does not have to be the leader.
-        let rate = self.handle.core().snapshot_bytes_per_second;
-        let parts = super::snapshot::parts(&Vote::new(0, 0), file, rate);
+        let parts = super::snapshot::parts(&Vote::new(0, 0), file);
         Ok(Response::new(Box::pin(parts.map(Ok))))
     }
 
@@ -240,7 +236,7 @@ struct AppendSender {
 fn decode_requests(
     requests: Streaming<RaftAppendRequest>,
     sender: AppendSender,
-    failure: Arc<Mutex<Option<Status>>>,
+    failure: Arc<OnceLock<Status>>,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send {
     let parts = (requests, sender, failure);
     futures::stream::unfold(parts, |(mut requests, mut sender, failure)| async move {
@@ -263,16 +259,9 @@ fn decode_requests(
             }
             Err(status) => status,
         };
-        *failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(status);
+        failure.get_or_init(|| status);
         None
     })
-}
-
-fn take_failure(failure: &Mutex<Option<Status>>) -> Option<Status> {
-    failure
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .take()
 }
 
 fn stopped(error: impl std::fmt::Display) -> Status {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use fleet_proto::internal::raft_snapshot_part::Part;
 use fleet_proto::internal::{RaftSnapshotEnd, RaftSnapshotPart, RaftSnapshotStart};
-use futures::Stream;
+use futures::{Stream, StreamExt as _, stream};
 use openraft::OptionalSend;
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::{NetSnapshot, RPCOption};
@@ -25,8 +25,10 @@ use crate::types::{TypeConfig, Vote};
 
 /// Bytes per message: large enough for low overhead, small enough for the rate limit.
 const CHUNK: usize = 256 * 1024;
+/// The rate limit of one transfer, so that it does not starve the append streams on the same link.
+const MAX_BYTES_PER_SECOND: u64 = 128 << 20;
 /// The lowest expected rate of sending and storing a snapshot. The deadline of a transfer is
-/// computed from it, or from the rate limit if that is lower.
+/// computed from it.
 const SLOWEST_BYTES_PER_SECOND: u64 = 1 << 20;
 
 impl NetSnapshot<TypeConfig> for Network {
@@ -40,10 +42,9 @@ impl NetSnapshot<TypeConfig> for Network {
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let file = snapshot.snapshot;
-        let rate = self.common.snapshot_bytes_per_second;
-        let slowest = SLOWEST_BYTES_PER_SECOND.min(rate.max(1));
-        let deadline = option.hard_ttl() + Duration::from_secs(file.length / slowest);
-        let parts = parts(&vote, file, rate);
+        let deadline =
+            option.hard_ttl() + Duration::from_secs(file.length / SLOWEST_BYTES_PER_SECOND);
+        let parts = parts(&vote, file);
         let mut client = self.client(Purpose::Snapshot)?;
         let request = self.request(parts);
         let response = tokio::select! {
@@ -71,7 +72,6 @@ impl NetSnapshot<TypeConfig> for Network {
 pub(super) fn parts(
     vote: &Vote,
     file: SnapshotFile,
-    bytes_per_second: u64,
 ) -> impl Stream<Item = RaftSnapshotPart> + Send + use<> {
     let start = RaftSnapshotStart {
         vote: Some(vote_to_proto(vote)),
@@ -81,53 +81,36 @@ pub(super) fn parts(
         file,
         offset: 0,
         hash: Sha256::new(),
-        bytes_per_second: bytes_per_second.max(1),
         started: Instant::now(),
-        next: Next::Start(start),
     };
-    futures::stream::unfold(transfer, |mut transfer| async move {
-        let part = transfer.part().await?;
-        Some((RaftSnapshotPart { part: Some(part) }, transfer))
-    })
+    let rest = stream::unfold(Some(transfer), |transfer| async move {
+        let mut transfer = transfer?;
+        if transfer.offset == transfer.file.length {
+            let sha256 = Bytes::copy_from_slice(&transfer.hash.finalize());
+            return Some((Part::End(RaftSnapshotEnd { sha256 }), None));
+        }
+        match transfer.chunk().await {
+            Ok(chunk) => Some((Part::Data(chunk), Some(transfer))),
+            Err(error) => {
+                tracing::warn!(%error, "cannot read the snapshot that is being sent");
+                None
+            }
+        }
+    });
+    let parts = stream::iter([Part::Start(start)]).chain(rest);
+    parts.map(|part| RaftSnapshotPart { part: Some(part) })
 }
 
 struct Transfer {
     file: SnapshotFile,
     offset: u64,
     hash: Sha256,
-    bytes_per_second: u64,
     started: Instant,
-    next: Next,
-}
-
-enum Next {
-    Start(RaftSnapshotStart),
-    Data,
-    Done,
 }
 
 impl Transfer {
-    async fn part(&mut self) -> Option<Part> {
-        match std::mem::replace(&mut self.next, Next::Data) {
-            Next::Start(start) => Some(Part::Start(start)),
-            Next::Done => None,
-            Next::Data if self.offset == self.file.length => {
-                self.next = Next::Done;
-                let sha256 = Bytes::copy_from_slice(&self.hash.finalize_reset());
-                Some(Part::End(RaftSnapshotEnd { sha256 }))
-            }
-            Next::Data => match self.chunk().await {
-                Ok(chunk) => Some(Part::Data(chunk)),
-                Err(error) => {
-                    tracing::warn!(%error, "cannot read the snapshot that is being sent");
-                    None
-                }
-            },
-        }
-    }
-
     async fn chunk(&mut self) -> std::io::Result<Bytes> {
-        let send_after = Duration::from_secs_f64(self.offset as f64 / self.bytes_per_second as f64);
+        let send_after = Duration::from_secs_f64(self.offset as f64 / MAX_BYTES_PER_SECOND as f64);
         tokio::time::sleep_until(self.started + send_after).await;
         let length = CHUNK.min((self.file.length - self.offset) as usize);
         let (file, offset) = (Arc::clone(&self.file.file), self.offset);

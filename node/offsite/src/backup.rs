@@ -121,17 +121,11 @@ impl Contents {
                 description: entry.description,
             })
         };
+        let blobs =
+            |entries: Vec<BlobEntry>| entries.into_iter().map(blob).collect::<Result<_, Error>>();
         Ok(Self {
-            blobs: file
-                .blobs
-                .into_iter()
-                .map(blob)
-                .collect::<Result<_, Error>>()?,
-            missing: file
-                .missing
-                .into_iter()
-                .map(blob)
-                .collect::<Result<_, Error>>()?,
+            blobs: blobs(file.blobs)?,
+            missing: blobs(file.missing)?,
         })
     }
 }

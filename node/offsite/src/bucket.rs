@@ -81,10 +81,10 @@ impl Bucket {
             // Some services lack the bulk call.
             .with_disable_bulk_delete(true)
             .with_retry(retries());
-        let build = |builder: AmazonS3Builder| builder.build().map_err(|error| explain(&error));
+        let checksum_store = store.clone().with_checksum_algorithm(Checksum::SHA256);
         Ok(Self(Arc::new(Inner {
-            checksum_store: build(store.clone().with_checksum_algorithm(Checksum::SHA256))?,
-            store: build(store)?,
+            checksum_store: checksum_store.build()?,
+            store: store.build()?,
             needs_checksum: AtomicBool::new(false),
             is_versioned: AtomicBool::new(false),
             location,
@@ -106,40 +106,24 @@ impl Bucket {
     pub(crate) async fn list(&self, directory: &str) -> Result<Vec<Object>, Error> {
         let directory = self.path(directory);
         let start = format!("{directory}/");
-        let objects = self
-            .0
-            .store
-            .list(Some(&directory))
-            .try_filter_map(|object| {
-                let name = object
-                    .location
-                    .as_ref()
-                    .strip_prefix(&start)
-                    .map(str::to_owned);
-                let bytes = object.size;
-                let written_ms = object
-                    .last_modified
-                    .timestamp_millis()
-                    .try_into()
-                    .unwrap_or(0);
-                std::future::ready(Ok(name.map(|name| Object {
-                    name,
-                    bytes,
-                    written_ms,
-                })))
-            });
-        objects
-            .try_collect()
-            .await
-            .map_err(|error| explain_listing(&error))
+        let (mut listing, mut objects) = (self.0.store.list(Some(&directory)), Vec::new());
+        while let Some(object) = listing.try_next().await.map_err(explain_listing)? {
+            if let Some(name) = object.location.as_ref().strip_prefix(&start) {
+                let written_ms = object.last_modified.timestamp_millis();
+                objects.push(Object {
+                    name: name.to_owned(),
+                    bytes: object.size,
+                    written_ms: written_ms.try_into().unwrap_or(0),
+                });
+            }
+        }
+        Ok(objects)
     }
 
     /// Returns the names of the directories directly below the prefix.
     pub(crate) async fn directories(&self) -> Result<Vec<String>, Error> {
         let listing = self.0.store.list_with_delimiter(Some(&self.path(""))).await;
-        let directories = listing
-            .map_err(|error| explain_listing(&error))?
-            .common_prefixes;
+        let directories = listing.map_err(explain_listing)?.common_prefixes;
         let names = directories.iter().filter_map(Path::filename);
         Ok(names.map(str::to_owned).collect())
     }
@@ -189,22 +173,15 @@ impl Bucket {
         is_whole: bool,
     ) -> Result<Option<(MultipartId, PartId)>, Error> {
         if is_whole {
-            let result = store.put(path, bytes.into()).await;
-            let version = result.map_err(|error| explain(&error))?.version;
+            let version = store.put(path, bytes.into()).await?.version;
             self.0
                 .is_versioned
                 .store(version.is_some_and(|it| it != "null"), Relaxed);
             return Ok(None);
         }
-        let id = store
-            .create_multipart(path)
-            .await
-            .map_err(|error| explain(&error))?;
-        let part = store
-            .put_part(path, &id, 0, bytes.into())
-            .await
-            .map_err(|error| explain(&error));
-        let part = abort_on_error(store, path, &id, part).await?;
+        let id = store.create_multipart(path).await?;
+        let part = store.put_part(path, &id, 0, bytes.into()).await;
+        let part = abort_on_error(store, path, &id, part.map_err(Error::from)).await?;
         Ok(Some((id, part)))
     }
 
@@ -248,7 +225,7 @@ impl Bucket {
 
     pub(crate) async fn delete(&self, name: &str) -> Result<(), Error> {
         let result = self.0.store.delete(&self.path(name)).await;
-        match result.map_err(|error| explain(&error)) {
+        match result.map_err(Error::from) {
             Err(Error::Missing(_)) => Ok(()),
             result => result,
         }
@@ -269,8 +246,7 @@ impl Bucket {
             let key = field("Key").filter(|key| key.starts_with(&prefix));
             if let Some((key, id)) = key.zip(field("UploadId")) {
                 let (path, id) = (Path::from(key), id.to_owned());
-                let result = self.0.store.abort_multipart(&path, &id).await;
-                result.map_err(|error| explain(&error))?;
+                self.0.store.abort_multipart(&path, &id).await?;
                 aborted += 1;
             }
         }
@@ -286,23 +262,16 @@ impl Bucket {
         AwsAuthorizer::new(&self.0.credential, "s3", region)
             .try_authorize(&mut request, None)
             .map_err(|error| explain(&error))?;
-        let body = async {
-            self.0
-                .transport
-                .call(request)
-                .await?
-                .into_body()
-                .bytes()
-                .await
-        };
-        let body = body.await.map_err(|error| explain(&error))?;
+        let response = self.0.transport.call(request).await;
+        let body = response.map_err(|error| explain(&error))?.into_body();
+        let body = body.bytes().await.map_err(|error| explain(&error))?;
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
 }
 
 /// A listing names no object. If one is missing, the server has taken the name of the bucket for it.
-fn explain_listing(error: &object_store::Error) -> Error {
-    match explain(error) {
+fn explain_listing(error: object_store::Error) -> Error {
+    match explain(&error) {
         Error::Missing(_) => Error::BucketInEndpoint,
         other => other,
     }
@@ -324,12 +293,12 @@ async fn put_rest(
         let result = store
             .put_part(path, id, uploaded.len(), part.bytes.into())
             .await;
-        uploaded.push(result.map_err(|error| explain(&error))?);
+        uploaded.push(result?);
         progress(size);
         total += size;
         if part.is_last {
-            let result = store.complete_multipart(path, id, uploaded).await;
-            return result.map(|_| total).map_err(|error| explain(&error));
+            store.complete_multipart(path, id, uploaded).await?;
+            return Ok(total);
         }
     }
 }

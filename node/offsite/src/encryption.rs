@@ -2,12 +2,17 @@
 //! pieces with the task that transfers them. The thread ends when that task is dropped.
 
 use std::{
-    io::{self, Read, Write},
+    io::{self, BufReader, Read, Write},
     iter, mem,
 };
 
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
+use futures::{
+    StreamExt as _,
+    stream::{self, BoxStream},
+};
 use tokio::{runtime::Handle, sync::mpsc, task::JoinHandle};
+use tokio_util::io::{StreamReader, SyncIoBridge};
 
 use crate::{Error, RecoveryKey};
 
@@ -106,11 +111,12 @@ pub(crate) fn decrypt<T: Send + 'static>(
     object: String,
     consume: impl FnOnce(Plaintext) -> Result<T, Error> + Send + 'static,
 ) -> (mpsc::Sender<Bytes>, JoinHandle<Result<T, Error>>) {
-    let (sender, chunks) = mpsc::channel(4);
+    let (sender, mut chunks) = mpsc::channel(4);
     let key = key.clone();
     let thread = tokio::task::spawn_blocking(move || {
-        let chunk = Bytes::new();
-        let decryptor = age::Decryptor::new(ChunkReader { chunks, chunk });
+        let chunks = stream::poll_fn(move |context| chunks.poll_recv(context));
+        let ciphertext = SyncIoBridge::new(StreamReader::new(chunks.map(Ok).boxed()));
+        let decryptor = age::Decryptor::new(BufReader::new(ciphertext));
         match decryptor.and_then(|it| it.decrypt(iter::once(key.identity() as _))) {
             Ok(reader) => consume(Plaintext { reader, object }),
             Err(error) => {
@@ -122,8 +128,10 @@ pub(crate) fn decrypt<T: Send + 'static>(
     (sender, thread)
 }
 
+type Ciphertext = SyncIoBridge<StreamReader<BoxStream<'static, io::Result<Bytes>>, Bytes>>;
+
 pub(crate) struct Plaintext {
-    reader: age::stream::StreamReader<ChunkReader>,
+    reader: age::stream::StreamReader<BufReader<Ciphertext>>,
     object: String,
 }
 
@@ -139,25 +147,6 @@ impl Plaintext {
 impl Read for Plaintext {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.reader.read(buffer)
-    }
-}
-
-struct ChunkReader {
-    chunks: mpsc::Receiver<Bytes>,
-    chunk: Bytes,
-}
-
-impl Read for ChunkReader {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.chunk.is_empty() {
-            match self.chunks.blocking_recv() {
-                Some(chunk) => self.chunk = chunk,
-                None => return Ok(0),
-            }
-        }
-        let taken = buffer.len().min(self.chunk.len());
-        self.chunk.copy_to_slice(&mut buffer[..taken]);
-        Ok(taken)
     }
 }
 

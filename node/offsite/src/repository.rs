@@ -218,15 +218,12 @@ impl Repository {
     /// Aborts the multipart uploads that a crash has left, and returns their number.
     pub async fn abort_uploads(&self, cluster_id: &str) -> Result<usize, Error> {
         // Archives are uploaded at the same time.
-        let blobs = self
-            .bucket
-            .abort_uploads(&format!("{cluster_id}/blobs"))
-            .await?;
-        Ok(blobs
-            + self
-                .bucket
-                .abort_uploads(&format!("{cluster_id}/backups"))
-                .await?)
+        let mut aborted = 0;
+        for directory in ["blobs", "backups"] {
+            let directory = format!("{cluster_id}/{directory}");
+            aborted += self.bucket.abort_uploads(&directory).await?;
+        }
+        Ok(aborted)
     }
 
     /// Deletes the expired backups, after [`Self::write_backup`] has returned `newest`. Returns the

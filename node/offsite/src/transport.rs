@@ -186,6 +186,12 @@ fn printable(text: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(200).collect()
 }
 
+impl From<object_store::Error> for Error {
+    fn from(error: object_store::Error) -> Self {
+        explain(&error)
+    }
+}
+
 /// Returns the [`Error`] that made a call of the S3 client fail.
 pub(crate) fn explain(error: &(dyn StdError + 'static)) -> Error {
     if let Some(error) = causes(error).find_map(|cause| cause.downcast_ref::<Error>()) {

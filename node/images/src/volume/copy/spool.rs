@@ -1,8 +1,6 @@
 //! Sequences of messages in temporary files, and an external merge sort for them.
 
 use std::{
-    cmp::Reverse,
-    collections::BinaryHeap,
     fs::File,
     io::{self, BufRead, BufReader, BufWriter, Read, Write},
     marker::PhantomData,
@@ -13,6 +11,7 @@ use std::{
 };
 
 use fleet_wire::Wire;
+use itertools::Itertools as _;
 use rustix::fs::MemfdFlags;
 
 use crate::{error::invalid, space};
@@ -191,42 +190,20 @@ impl<T: Wire> Sorter<T> {
         self.file.flush()
     }
 
-    pub(super) fn finish(mut self) -> io::Result<Sorted<T>> {
+    pub(super) fn finish(mut self) -> io::Result<impl Iterator<Item = io::Result<T>>> {
         self.write_run()?;
-        let runs = self.runs.into_iter().map(|run| self.file.read(run));
-        let mut sorted = Sorted {
-            runs: runs.collect(),
-            heads: BinaryHeap::new(),
-            message: PhantomData,
-        };
-        (0..sorted.runs.len()).try_for_each(|run| sorted.advance(run))?;
-        Ok(sorted)
+        let runs = self.runs.into_iter().map(move |run| {
+            let mut input = self.file.read(run);
+            std::iter::from_fn(move || read_item(&mut input).transpose())
+        });
+        // An error comes first, so that no message is returned in place of one that is unreadable.
+        let merged = runs.kmerge_by(|a: &io::Result<Item>, b: &io::Result<Item>| {
+            a.as_ref().ok() < b.as_ref().ok()
+        });
+        Ok(merged.map(|item| decode(&item?.1)))
     }
 }
 
-/// The result of a [`Sorter`].
-pub(super) struct Sorted<T> {
-    runs: Vec<BufReader<Section>>,
-    /// The next item of each run, with the index of the run.
-    heads: BinaryHeap<Reverse<(Item, usize)>>,
-    message: PhantomData<T>,
-}
-
-impl<T> Sorted<T> {
-    fn advance(&mut self, run: usize) -> io::Result<()> {
-        let input = &mut self.runs[run];
-        if let Some(item) = read_frame(input)?.zip(read_frame(input)?) {
-            self.heads.push(Reverse((item, run)));
-        }
-        Ok(())
-    }
-}
-
-impl<T: Wire> Iterator for Sorted<T> {
-    type Item = io::Result<T>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let Reverse(((_, message), run)) = self.heads.pop()?;
-        Some(self.advance(run).and_then(|()| decode(&message)))
-    }
+fn read_item(input: &mut impl BufRead) -> io::Result<Option<Item>> {
+    Ok(read_frame(input)?.zip(read_frame(input)?))
 }

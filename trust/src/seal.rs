@@ -211,10 +211,10 @@ fn mac<const N: usize>(key: &hmac::Key, input: &[u8]) -> [u8; N] {
 }
 
 /// Returns `header`, the ciphertext and its tag.
-fn encrypt(
+pub(crate) fn encrypt(
     key: &[u8; 32],
     nonce: [u8; NONCE_LEN],
-    purpose: &str,
+    purpose: impl AsRef<[u8]>,
     header: [&[u8]; 2],
     plain: &[u8],
 ) -> Vec<u8> {
@@ -232,7 +232,12 @@ fn encrypt(
     sealed
 }
 
-fn decrypt(key: &[u8; 32], nonce: [u8; NONCE_LEN], purpose: &str, text: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn decrypt(
+    key: &[u8; 32],
+    nonce: [u8; NONCE_LEN],
+    purpose: impl AsRef<[u8]>,
+    text: &[u8],
+) -> Option<Vec<u8>> {
     let (mut text, nonce) = (text.to_vec(), Nonce::assume_unique_for_key(nonce));
     let length = cipher(key)?
         .open_in_place(nonce, Aad::from(purpose), &mut text)

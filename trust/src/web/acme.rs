@@ -15,7 +15,7 @@ use super::identity::Identity;
 use crate::{AuthorityError, NodeKey, pem, provider, sha256};
 
 /// The ALPN id of a TLS-ALPN-01 challenge (RFC 8737, section 3).
-pub(super) const ACME_TLS_1: &[u8] = b"acme-tls/1";
+pub const ACME_TLS_1: &[u8] = b"acme-tls/1";
 
 impl WebCertificate {
     /// Returns a certificate signing request for `names`, as DER (PKCS #10).
@@ -50,10 +50,7 @@ impl Identity {
     /// If the host is not valid in a certificate, or the system has no randomness.
     pub fn acme_challenge(host: &str, key_authorisation: &str) -> Result<Self, AuthorityError> {
         let key = NodeKey::generate()?;
-        let mut params = for_hosts([host])?;
-        params.is_ca = IsCa::ExplicitNoCa;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        let mut params = for_server([host])?;
         params.custom_extensions = vec![CustomExtension::new_acme_identifier(&sha256(
             key_authorisation.as_bytes(),
         ))];
@@ -63,6 +60,17 @@ impl Identity {
         Self::unchecked(&[certificate.der()], &key.to_pkcs8())
             .map_err(|_| AuthorityError::Name(host.to_owned()))
     }
+}
+
+/// Returns the parameters of a server's certificate.
+pub(super) fn for_server<'a>(
+    names: impl IntoIterator<Item = &'a str>,
+) -> Result<CertificateParams, AuthorityError> {
+    let mut params = for_hosts(names)?;
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    Ok(params)
 }
 
 fn for_hosts<'a>(

@@ -229,20 +229,14 @@ fn check_order(chain: &[Vec<u8>], leaf: &[u8], others: &[Vec<u8>]) -> Result<(),
         let issuer_is_in_chain = subject_and_issuer[1..]
             .iter()
             .any(|(subject, _)| subject == issuer_at(at));
-        return Err(match (at, issuer_is_in_chain) {
-            (0, false) => Fault::NotIssuer {
-                issuer: issuer_common_name(&chain[0]),
-            },
-            // The issuer is later in the chain, so report the first entry as misplaced.
-            (0, true) => Fault::Order {
-                position: 1,
-                name: name_at(1),
-            },
-            (at, _) => Fault::Order {
-                position: at,
-                name: name_at(at),
-            },
-        });
+        if at == 0 && !issuer_is_in_chain {
+            let issuer = issuer_common_name(&chain[0]);
+            return Err(Fault::NotIssuer { issuer });
+        }
+        // If the leaf's issuer is later in the chain, the first entry after the leaf is misplaced.
+        let position = at.max(1);
+        let name = name_at(position);
+        return Err(Fault::Order { position, name });
     }
     Ok(())
 }

@@ -7,11 +7,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use rcgen::{
-    CertificateParams, DistinguishedName, ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer,
-    KeyUsagePurpose, NameConstraints, SanType,
-};
+use rcgen::{CertificateParams, GeneralSubtree, Issuer, NameConstraints};
 
+use super::acme::for_server;
 use super::content::WebCertificate;
 use super::identity::Identity;
 use crate::authority::{BACKDATE_MARGIN, authority_params, set_validity};
@@ -90,26 +88,14 @@ impl SelfSignedIssuer {
         host: Option<&str>,
         now: SystemTime,
     ) -> Result<Identity, AuthorityError> {
-        let names = match host {
-            Some(host) => vec![host.to_owned()],
-            None => vec![self.domain.clone(), format!("*.{}", self.domain)],
+        let mut params = match host {
+            Some(host) => for_server([host])?,
+            None => for_server([self.domain.as_str(), &format!("*.{}", self.domain)])?,
         };
-        let mut params = CertificateParams::default();
         // Use a random serial number. The default is derived from the key, which all hosts share.
         // Firefox refuses two certificates with the same issuer and serial number.
         params.serial_number = Some(rand::random::<[u8; 16]>().to_vec().into());
         set_validity(&mut params, now - BACKDATE_MARGIN, now + HOST_LIFETIME)?;
-        params.distinguished_name = DistinguishedName::new();
-        for name in names {
-            let name = name
-                .as_str()
-                .try_into()
-                .map_err(|_| AuthorityError::Name(name.clone()))?;
-            params.subject_alt_names.push(SanType::DnsName(name));
-        }
-        params.is_ca = IsCa::ExplicitNoCa;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
         let issuer = issuer(&self.domain);
         let issuer = Issuer::from_params(&issuer, self.key.pair());

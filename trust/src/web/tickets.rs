@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::aead::NONCE_LEN;
+
+use crate::seal::{decrypt, encrypt};
 
 /// The length of the key id at the start of every ticket.
 const ID_BYTES: usize = 8;
@@ -10,7 +12,7 @@ const ID_BYTES: usize = 8;
 /// The keys that decrypt tickets. One of them encrypts new tickets. A rotation creates a new value.
 pub struct TicketKeys {
     current: u64,
-    keys: Vec<(u64, LessSafeKey)>,
+    keys: Vec<(u64, [u8; 32])>,
     lifetime_seconds: u32,
 }
 
@@ -23,14 +25,9 @@ impl TicketKeys {
         current: u64,
         lifetime_seconds: u32,
     ) -> Self {
-        let key = |(id, secret): (u64, [u8; 32])| {
-            // Any 32 bytes are a valid key.
-            let key = UnboundKey::new(&CHACHA20_POLY1305, &secret).ok()?;
-            Some((id, LessSafeKey::new(key)))
-        };
         Self {
             current,
-            keys: keys.into_iter().filter_map(key).collect(),
+            keys: keys.into_iter().collect(),
             lifetime_seconds,
         }
     }
@@ -39,7 +36,7 @@ impl TicketKeys {
         self.lifetime_seconds
     }
 
-    fn key(&self, id: u64) -> Option<&LessSafeKey> {
+    fn key(&self, id: u64) -> Option<&[u8; 32]> {
         self.keys
             .iter()
             .find(|(known, _)| *known == id)
@@ -50,26 +47,16 @@ impl TicketKeys {
     /// second, the probability of a nonce collision is below 2^-39.
     pub(super) fn seal(&self, plain: &[u8]) -> Option<Vec<u8>> {
         let key = self.key(self.current)?;
-        let (id, nonce) = (
-            self.current.to_be_bytes(),
-            rand::random::<[u8; NONCE_LEN]>(),
-        );
-        let mut text = plain.to_vec();
-        let aead_nonce = Nonce::assume_unique_for_key(nonce);
-        key.seal_in_place_append_tag(aead_nonce, Aad::from(id), &mut text)
-            .ok()?;
-        Some([&id[..], &nonce, &text].concat())
+        let id = self.current.to_be_bytes();
+        let nonce: [u8; NONCE_LEN] = rand::random();
+        Some(encrypt(key, nonce, id, [&id, &nonce], plain))
     }
 
     /// `ticket` is untrusted input.
     pub(super) fn open(&self, ticket: &[u8]) -> Option<Vec<u8>> {
         let (id, rest) = ticket.split_first_chunk::<ID_BYTES>()?;
         let (nonce, text) = rest.split_first_chunk::<NONCE_LEN>()?;
-        let key = self.key(u64::from_be_bytes(*id))?;
-        let mut text = text.to_vec();
-        let nonce = Nonce::assume_unique_for_key(*nonce);
-        let plain = key.open_in_place(nonce, Aad::from(*id), &mut text).ok()?;
-        Some(plain.to_vec())
+        decrypt(self.key(u64::from_be_bytes(*id))?, *nonce, id, text)
     }
 }
 

@@ -3,10 +3,9 @@
 //! The response cannot tell. Frameworks add `public` and `s-maxage` by themselves, also behind a
 //! sign-in, and omit `Vary: Cookie`. So every cookie counts, except for those listed here.
 
-use http::header::COOKIE;
 use http::{HeaderMap, HeaderValue};
 
-use crate::protocol::headers::cookies;
+use crate::protocol::headers::{cookies, retain_cookies};
 
 pub(crate) fn has_credentials(headers: &HeaderMap) -> bool {
     let mut headers = headers.iter();
@@ -110,10 +109,7 @@ pub(crate) fn has_analytics(headers: &HeaderMap) -> bool {
 
 /// Leaves only the cookies that choose the release and the upstream.
 pub(crate) fn remove_analytics(headers: &mut HeaderMap) {
-    let own = Vec::from_iter(cookies(headers).filter(|it| is_own(it))).join(&b"; "[..]);
-    headers.remove(COOKIE);
-    let own = HeaderValue::try_from(own).ok().filter(|it| !it.is_empty());
-    headers.extend(own.map(|it| (COOKIE, it)));
+    retain_cookies(headers, is_own);
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, StatusCode};
 
-use crate::protocol::headers::is_event_stream;
+use crate::protocol::headers::{elements, is_event_stream};
 
 /// RFC 9111, section 1.2.2.
 const MAX_SECONDS: u64 = 1 << 31;
@@ -133,14 +133,9 @@ fn seconds(text: &str) -> Option<u64> {
 
 /// Returns `None` if no other request can match. The ingress adds two of these headers after the lookup.
 fn vary(headers: &HeaderMap) -> Option<Vec<HeaderName>> {
-    let names = headers
-        .get_all(VARY)
-        .iter()
-        .flat_map(|it| it.as_bytes().split(|byte| *byte == b','));
     let is_comparable =
         |name: &HeaderName| !["*", "x-forwarded-for", "x-request-id"].contains(&name.as_str());
-    names
-        .map(<[u8]>::trim_ascii)
+    elements(headers, VARY)
         .filter(|name| !name.is_empty())
         .map(|name| HeaderName::from_bytes(name).ok().filter(is_comparable))
         .collect()

@@ -71,7 +71,7 @@ pub(crate) fn filter_for_upstream(headers: &mut HeaderMap) -> bool {
         }
     }
     if any_dropped {
-        let trailers = accepts_trailers(headers);
+        let trailers = has_token(headers, TE, "trailers");
         strip(headers, is_dropped);
         if trailers {
             headers.insert(TE, HeaderValue::from_static("trailers"));
@@ -92,8 +92,7 @@ fn keep_request_id_if_valid(headers: &mut HeaderMap) -> bool {
         (1..=MAX_REQUEST_ID_BYTES).contains(&id.len())
             && id.as_bytes().iter().all(u8::is_ascii_graphic)
     };
-    let mut all = headers.get_all(&X_REQUEST_ID).iter();
-    let valid_id = matches!((all.next(), all.next()), (Some(id), None) if valid(id));
+    let valid_id = single(headers, &X_REQUEST_ID).is_some_and(valid);
     if !valid_id {
         headers.remove(&X_REQUEST_ID);
     }
@@ -131,14 +130,10 @@ fn remove_matching(headers: &mut HeaderMap, is_dropped: impl Fn(&str) -> bool) {
 ///
 /// Upgrades to HTTP are ignored, because the tunnel would carry requests that were never routed.
 pub(crate) fn requested_upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
-    let mut options = headers.get_all(CONNECTION).iter().flat_map(tokens);
-    if !options.any(|token| token.eq_ignore_ascii_case("upgrade")) {
+    if !has_token(headers, CONNECTION, "upgrade") {
         return None;
     }
-    let mut all = headers.get_all(UPGRADE).iter();
-    let (only, None) = (all.next()?, all.next()) else {
-        return None;
-    };
+    let only = single(headers, &UPGRADE)?;
     let http = |token: &str| {
         let name = token.split('/').next().unwrap_or(token);
         ["h2c", "h2", "http"]
@@ -149,12 +144,10 @@ pub(crate) fn requested_upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
     is_allowed.then(|| only.clone())
 }
 
-fn accepts_trailers(headers: &HeaderMap) -> bool {
-    headers
-        .get_all(TE)
-        .iter()
-        .flat_map(tokens)
-        .any(|t| t.eq_ignore_ascii_case("trailers"))
+/// Returns whether a header lists `wanted`, in any case. Lines that are not text do not count.
+pub(crate) fn has_token(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool {
+    let mut all = headers.get_all(name).iter().flat_map(tokens);
+    all.any(|token| token.eq_ignore_ascii_case(wanted))
 }
 
 fn strip_connection_options(headers: &mut HeaderMap) {
@@ -282,11 +275,37 @@ fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-fn tokens(value: &HeaderValue) -> impl Iterator<Item = &str> {
+pub(crate) fn tokens(value: &HeaderValue) -> impl Iterator<Item = &str> {
     let text = value.to_str().unwrap_or_default();
     text.split(',')
         .map(str::trim)
         .filter(|token| !token.is_empty())
+}
+
+/// Returns the trimmed elements of a header that is a comma-separated list. They need not be text.
+pub(crate) fn elements(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
+    let lines = headers.get_all(name).into_iter();
+    lines
+        .flat_map(|line| line.as_bytes().split(|byte| *byte == b','))
+        .map(<[u8]>::trim_ascii)
+}
+
+/// Returns the value of a header that occurs exactly once.
+pub(crate) fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a HeaderValue> {
+    let mut all = headers.get_all(name).iter();
+    let first = all.next()?;
+    all.next().is_none().then_some(first)
+}
+
+/// Leaves the cookies for which `keep` is true, in one header.
+pub(crate) fn retain_cookies(headers: &mut HeaderMap, keep: impl Fn(&[u8]) -> bool) {
+    let kept = Vec::from_iter(cookies(headers).filter(|cookie| keep(cookie))).join(&b"; "[..]);
+    headers.remove(COOKIE);
+    if !kept.is_empty()
+        && let Ok(kept) = HeaderValue::try_from(kept)
+    {
+        headers.insert(COOKIE, kept);
+    }
 }
 
 /// Returns each `NAME=VALUE` of a request's cookies. They need not be text.

@@ -10,6 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::forwarded_headers::{Client, X_FORWARDED_FOR, X_FORWARDED_PORT, X_FORWARDED_PROTO};
+use super::headers::single;
 use crate::config::Network;
 
 #[derive(Clone, Debug, Default)]
@@ -97,11 +98,7 @@ fn proto(headers: &HeaderMap) -> Option<&'static str> {
 
 /// Returns the value of a header that occurs exactly once.
 fn single_value<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
-    let mut all = headers.get_all(name).iter();
-    match (all.next(), all.next()) {
-        (Some(value), None) => value.to_str().ok().map(str::trim),
-        _ => None,
-    }
+    single(headers, name)?.to_str().ok().map(str::trim)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, header};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body, Frame};
 
@@ -19,6 +19,7 @@ pub(super) use self::encoder::Coding;
 use self::encoder::{BYTES_PER_TURN, Encoder, Step};
 pub(super) use self::hit::Hit;
 use super::{Proxy, response_body::ResponseBody, upstream::error::UpstreamError};
+use crate::protocol::headers::{has_token, tokens};
 
 /// A shorter body fits into one packet either way.
 const MIN_BYTES: u64 = 1024;
@@ -34,7 +35,8 @@ const TYPES: [&str; 7] = [
 
 /// Returns the coding that a client prefers (RFC 9110, section 12.5.3).
 pub(super) fn accepted<B>(request: &Request<B>) -> Option<Coding> {
-    let offers = items(request.headers(), header::ACCEPT_ENCODING).filter_map(|item| {
+    let lines = request.headers().get_all(header::ACCEPT_ENCODING).iter();
+    let offers = lines.flat_map(tokens).filter_map(|item| {
         let (name, parameter) = item.split_once(';').unwrap_or((item, "q=1"));
         let coding = [Coding::Gzip, Coding::Zstd]
             .into_iter()
@@ -70,8 +72,8 @@ pub(super) fn compress(
         .exact()
         .is_none_or(|it| it >= MIN_BYTES);
     let headers = response.headers_mut();
-    if !items(headers, header::VARY)
-        .any(|it| it == "*" || it.eq_ignore_ascii_case("accept-encoding"))
+    if !has_token(headers, header::VARY, "*")
+        && !has_token(headers, header::VARY, "accept-encoding")
     {
         headers.append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
     }
@@ -125,15 +127,7 @@ fn is_compressible(headers: &HeaderMap) -> bool {
         && !["content-encoding", "content-digest", "repr-digest"]
             .iter()
             .any(|it| headers.contains_key(*it))
-        && !items(headers, header::CACHE_CONTROL).any(|it| it.eq_ignore_ascii_case("no-transform"))
-}
-
-fn items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
-    headers
-        .get_all(name)
-        .into_iter()
-        .flat_map(|it| it.to_str().unwrap_or_default().split(','))
-        .map(str::trim)
+        && !has_token(headers, header::CACHE_CONTROL, "no-transform")
 }
 
 struct Compressed {

@@ -4,11 +4,12 @@ use fleet_proto::internal::SignInRoute;
 use fleet_trust::visitor::{PARAMETER, Token};
 use http::{
     HeaderValue, Method, Request, Response, StatusCode,
-    header::{ACCEPT, COOKIE, LOCATION, SET_COOKIE},
+    header::{ACCEPT, LOCATION, SET_COOKIE},
 };
 
 use super::response_body::{ResponseBody, error_response};
-use crate::protocol::{error_page::Reason, headers::cookies, target::RequestTarget};
+use crate::protocol::headers::{cookies, retain_cookies};
+use crate::protocol::{error_page::Reason, target::RequestTarget};
 
 const HEADER: &str = "fleet-access";
 
@@ -47,16 +48,7 @@ pub(super) fn check<B>(
             .take(2)
             .any(|it| verify(it).is_some());
     if from_link.map_or(is_signed_in, |_| !is_page) {
-        let others =
-            Vec::from_iter(cookies(headers).filter(|it| !it.starts_with(cookie.as_bytes())))
-                .join(&b"; "[..]);
-        headers.remove(COOKIE);
-        headers.extend(
-            HeaderValue::try_from(others)
-                .ok()
-                .filter(|it| !it.is_empty())
-                .map(|it| (COOKIE, it)),
-        );
+        retain_cookies(headers, |other| !other.starts_with(cookie.as_bytes()));
         return None;
     }
     let mut response = error_response(Reason::SignIn(&target.host), headers);

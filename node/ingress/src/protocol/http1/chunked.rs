@@ -1,7 +1,5 @@
 //! Decodes chunked response bodies (RFC 9112, 7.1).
 
-use std::ops::ControlFlow;
-
 use bytes::{Buf as _, Bytes, BytesMut};
 use http::HeaderMap;
 
@@ -37,51 +35,35 @@ impl ChunkedDecoder {
     /// Removes the next part of the body from `bytes`.
     pub(crate) fn next(&mut self, bytes: &mut BytesMut) -> Result<Decoded, MalformedResponse> {
         loop {
-            match self.step(bytes)? {
-                ControlFlow::Continue(next) => self.0 = next,
-                ControlFlow::Break(decoded) => return Ok(decoded),
-            }
-        }
-    }
-
-    fn step(
-        &mut self,
-        bytes: &mut BytesMut,
-    ) -> Result<ControlFlow<Decoded, State>, MalformedResponse> {
-        let need_more = Ok(ControlFlow::Break(Decoded::NeedMore));
-        let next = match &mut self.0 {
-            State::Size => match line(bytes)? {
-                None => return need_more,
-                Some(line) => match size(&line)? {
-                    0 => State::Trailers,
-                    size => State::Data(size),
+            self.0 = match &mut self.0 {
+                State::Size => match line(bytes)? {
+                    None => return Ok(Decoded::NeedMore),
+                    Some(line) => match size(&line)? {
+                        0 => State::Trailers,
+                        size => State::Data(size),
+                    },
                 },
-            },
-            State::Data(0) => State::End,
-            State::Data(_) if bytes.is_empty() => return need_more,
-            State::Data(remaining) => {
-                let data = head::take_up_to(bytes, remaining);
-                return Ok(ControlFlow::Break(Decoded::Data(data)));
-            }
-            State::End => match line(bytes)? {
-                None => return need_more,
-                Some(line) if line.is_empty() => State::Size,
-                Some(_) => return Err(MalformedResponse::Chunk),
-            },
-            State::Trailers => match head::trailers(bytes)? {
-                None => return need_more,
-                Some(trailers) => {
-                    self.0 = State::Done;
-                    let decoded = match trailers.is_empty() {
-                        true => Decoded::Done,
-                        false => Decoded::Trailers(trailers),
-                    };
-                    return Ok(ControlFlow::Break(decoded));
+                State::Data(0) => State::End,
+                State::Data(_) if bytes.is_empty() => return Ok(Decoded::NeedMore),
+                State::Data(remaining) => {
+                    return Ok(Decoded::Data(head::take_up_to(bytes, remaining)));
                 }
-            },
-            State::Done => return Ok(ControlFlow::Break(Decoded::Done)),
-        };
-        Ok(ControlFlow::Continue(next))
+                State::End => match line(bytes)? {
+                    None => return Ok(Decoded::NeedMore),
+                    Some(line) if line.is_empty() => State::Size,
+                    Some(_) => return Err(MalformedResponse::Chunk),
+                },
+                State::Trailers => match head::trailers(bytes)? {
+                    None => return Ok(Decoded::NeedMore),
+                    Some(trailers) if trailers.is_empty() => State::Done,
+                    Some(trailers) => {
+                        self.0 = State::Done;
+                        return Ok(Decoded::Trailers(trailers));
+                    }
+                },
+                State::Done => return Ok(Decoded::Done),
+            };
+        }
     }
 }
 

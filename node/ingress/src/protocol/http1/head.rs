@@ -12,7 +12,7 @@ use hyper::ext::ReasonPhrase;
 
 use crate::limit::MAX_HEADERS;
 use crate::protocol::consume;
-use crate::protocol::headers::{parse_length, parse_length_list};
+use crate::protocol::headers::{elements, parse_length, parse_length_list};
 
 /// The headers that determine where a response ends and whether the connection can be reused.
 const FRAMING: [&str; 4] = [
@@ -217,11 +217,10 @@ fn body_length(
     if !(has_encoding || has_length) {
         return Ok(Length::UntilClose);
     }
-    let codings = has_encoding.then(|| headers.get_all(TRANSFER_ENCODING));
-    let codings = codings.into_iter().flatten();
-    let codings = codings.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    let codings = has_encoding.then(|| elements(headers, TRANSFER_ENCODING));
     let mut codings = codings
-        .map(<[u8]>::trim_ascii)
+        .into_iter()
+        .flatten()
         .filter(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case(b"identity"));
     if let Some(first) = codings.next() {
         // Only `chunked` is accepted. Other codings would have to be decoded here, because the
@@ -263,9 +262,7 @@ pub(crate) fn write_field(into: &mut BytesMut, name: &HeaderName, value: &[u8]) 
 
 /// Returns whether `Connection` lists `option`.
 pub(crate) fn connection_has(headers: &HeaderMap, option: &str) -> bool {
-    let values = headers.get_all(CONNECTION).iter();
-    let mut tokens = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
-    tokens.any(|token| token.trim_ascii().eq_ignore_ascii_case(option.as_bytes()))
+    elements(headers, CONNECTION).any(|token| token.eq_ignore_ascii_case(option.as_bytes()))
 }
 
 /// Writes a 1xx response.

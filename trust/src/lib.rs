@@ -40,7 +40,7 @@ pub use rustls::pki_types::CertificateDer;
 pub use seal::{ClusterKey, SealError};
 pub use token::{JoinToken, TokenError};
 pub use web::{
-    Block, Blocks, CertResolver, Fault, Identity, IdentityError, InvalidCertificate,
+    ACME_TLS_1, Block, Blocks, CertResolver, Fault, Identity, IdentityError, InvalidCertificate,
     SelfSignedIssuer, TicketKeys, WebAcceptor, WebCertificate, WebStream, authority_key_and_serial,
     issuer_common_name, ordered_chain, self_signed_pem, separate_pem_sections, web_client_config,
 };

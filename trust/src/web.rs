@@ -17,7 +17,7 @@ mod self_signed;
 mod tickets;
 
 pub use accept::{CertResolver, WebAcceptor, WebStream};
-pub use acme::web_client_config;
+pub use acme::{ACME_TLS_1, web_client_config};
 pub use blocks::{Blocks, separate_pem_sections};
 pub use content::{WebCertificate, issuer_common_name};
 pub use faults::{Block, Fault, InvalidCertificate};

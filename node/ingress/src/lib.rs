@@ -39,6 +39,8 @@
 //! The ingress has no configuration file, and never decides which release is active or which
 //! upstreams exist.
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 use fleet_local::{config, descriptors, trust};
 
 /// The allocator of every `fleetd` process. Each connection allocates tens of kilobytes in blocks
@@ -72,6 +74,11 @@ pub use net::listener::Listeners;
 pub use options::Options;
 pub use process::{DrainOutcome, run, serve};
 pub use stream::listeners::BalancerOptions;
+
+#[inline]
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 #[cfg(test)]
 mod tests;

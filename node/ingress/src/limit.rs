@@ -13,6 +13,8 @@ pub(crate) mod slots;
 
 use std::time::Duration;
 
+use fleet_network::sockets::Keepalive;
+
 use crate::config::IngressTimeouts;
 
 /// A larger request head gets 431.
@@ -91,9 +93,12 @@ pub(crate) const MAX_BODY_ON_DISK: u64 = 1 << 30;
 
 /// TCP keepalive for clients. It detects an idle client, such as one that waits for events, that
 /// has lost its network.
-pub(crate) const CLIENT_KEEPALIVE_IDLE: Duration = Duration::from_secs(75);
-pub(crate) const CLIENT_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
-pub(crate) const CLIENT_KEEPALIVE_PROBES: u32 = 4;
+pub(crate) const CLIENT_KEEPALIVE: Keepalive = Keepalive {
+    idle: Duration::from_secs(75),
+    interval: Duration::from_secs(15),
+    probes: 4,
+};
+
 /// A client that has closed its side is dropped once nothing has been written to it for this long,
 /// even if the ingress has not read all its input.
 pub(crate) const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(30);

@@ -29,7 +29,7 @@ use crate::protocol::error_page::PageInfo;
 use crate::protocol::forwarded_headers::Client;
 
 pub(crate) use self::access_log::AccessLog;
-pub(crate) use self::connection_stats::{ConnectionStats, HandshakeResult};
+pub(crate) use self::connection_stats::ConnectionStats;
 pub(crate) use self::metrics::{ReleaseMetrics, RouteMetrics, render};
 pub(crate) use self::port_stats::{Admission, PortMetrics, PortStats};
 pub(crate) use self::registry::StatsRegistry;

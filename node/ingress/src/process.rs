@@ -16,11 +16,11 @@ use tokio::sync::watch;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::body::buffering::Buffers;
+use crate::cache::lease::Lease;
 use crate::cache::memory::Memory;
 use crate::clock::now_ms;
 use crate::config::Node;
 use crate::control::addresses::ControlAddresses;
-use crate::control::error_chain;
 use crate::control::session::{ControlStatus, ReportState, Session};
 use crate::control::table_store::TableStore;
 use crate::descriptors;
@@ -37,6 +37,7 @@ use crate::proxy::upstream::ConnectionPool;
 use crate::proxy::webhook::WebhookRelay;
 use crate::route::router::Router;
 use crate::route::upstream::Connections as _;
+use crate::server::dns;
 use crate::server::listen::{ListenerKind, Server};
 use crate::server::tls::cert_resolver::TableCertResolver;
 use crate::server::tls::handshake::Handshaker;
@@ -105,7 +106,7 @@ async fn run_ingress(node: &Node, duplicate: DuplicateFd) -> anyhow::Result<()> 
 /// absent.
 pub async fn serve(
     options: Options,
-    listeners: impl Into<Listeners>,
+    listeners: Listeners,
     ready: impl FnOnce(),
     mut commands: watch::Receiver<Command>,
 ) -> io::Result<DrainOutcome> {
@@ -114,9 +115,9 @@ pub async fn serve(
     let stop_lock = options.stop_lock.clone();
     let log = AccessLog::start(options.access_log, options.access_log_file.clone());
     let ingress = Ingress::new(&options, log.clone());
-    let _dns_task = options
-        .dns
-        .map(|it| crate::server::dns::spawn(it, &ingress.proxy));
+    let _dns_task = options.dns.map(|address| {
+        ingress.spawn_until_draining(dns::serve(address, Arc::clone(&ingress.proxy)))
+    });
     let metrics_task = options
         .metrics
         .map(|address| ingress.serve_metrics(address));
@@ -132,7 +133,6 @@ pub async fn serve(
     };
     let (mut balancers, mut sockets) = (None, Vec::new());
     if !stopped_early {
-        let listeners = listeners.into();
         sockets = listeners.duplicate()?;
         ingress.accept(listeners, https_port)?;
         balancers = Some(ingress.balancers.start().await);
@@ -163,13 +163,7 @@ pub async fn serve(
     ingress.proxy.lifecycle.enter(Phase::Stopped);
     // Wait for the session to send its final report. Without it, the control plane would assume
     // that this process still routes requests until the missing heartbeats time out.
-    let session_abort = session.abort_handle();
-    if tokio::time::timeout(FINAL_REPORT_TIMEOUT, session)
-        .await
-        .is_err()
-    {
-        session_abort.abort();
-    }
+    let _ = tokio::time::timeout(FINAL_REPORT_TIMEOUT, AbortOnDropHandle::new(session)).await;
     idle_connection_closer.abort();
     if let Some(log) = log {
         let _ = tokio::task::spawn_blocking(move || log.flush(LOG_FLUSH_TIMEOUT)).await;
@@ -188,7 +182,7 @@ impl Ingress {
     fn new(options: &Options, log: Option<AccessLog>) -> Self {
         let proxy = Arc::new(Proxy {
             router: Arc::new(Router::new()),
-            lifecycle: Arc::new(Lifecycle::new()),
+            lifecycle: Lifecycle::new(),
             health: Health::default(),
             observer: Observer::new(log),
             tunnels: TaskTracker::new(),
@@ -200,7 +194,7 @@ impl Ingress {
             webhooks: WebhookRelay::new(options.node.clone()),
             per_ip: Arc::default(),
             cache_memory: Memory::new(options.cache_mib),
-            cache_lease: Arc::default(),
+            cache_lease: Lease::default(),
             started: Instant::now(),
         });
         let server = Server::new(
@@ -223,11 +217,23 @@ impl Ingress {
         }
     }
 
-    /// Serves metrics until the process begins to drain, which frees the address for its successor.
+    /// Runs a server until the process begins to drain, which frees the address for its successor.
+    fn spawn_until_draining(
+        &self,
+        server: impl Future<Output = ()> + Send + 'static,
+    ) -> AbortOnDropHandle<()> {
+        let mut phase = self.proxy.lifecycle.watch();
+        AbortOnDropHandle::new(tokio::spawn(async move {
+            tokio::select! {
+                () = server => {}
+                () = reached(&mut phase, Phase::Draining) => {}
+            }
+        }))
+    }
+
     fn serve_metrics(&self, address: SocketAddr) -> AbortOnDropHandle<()> {
         let (process, server) = (fleet_metrics::Process::start(), Arc::clone(&self.server));
         let (proxy, balancers) = (Arc::clone(&self.proxy), Arc::clone(&self.balancers));
-        let mut phase = self.proxy.lifecycle.watch();
         let page = move || {
             let route_metrics = proxy.router.metrics(now_ms(proxy.started));
             observe::render(
@@ -244,12 +250,7 @@ impl Ingress {
             true => Vec::new(),
             false => vec!["no route table yet".to_owned()],
         };
-        AbortOnDropHandle::new(tokio::spawn(async move {
-            tokio::select! {
-                () = fleet_metrics::serve(address, page, readiness_problems) => {}
-                () = reached(&mut phase, Phase::Draining) => {}
-            }
-        }))
+        self.spawn_until_draining(fleet_metrics::serve(address, page, readiness_problems))
     }
 
     /// Loads the stored table, and prepares the session that receives newer ones.
@@ -268,16 +269,13 @@ impl Ingress {
             trust: options.trust,
             addresses: ControlAddresses::new(control),
             node: options.node,
-            router: Arc::clone(&self.proxy.router),
+            proxy: Arc::clone(&self.proxy),
             store: TableStore::new(options.table_path),
-            cache_lease: Arc::clone(&self.proxy.cache_lease),
-            lifecycle: Arc::clone(&self.proxy.lifecycle),
             connections: self.server.connections.clone(),
             balancers: Arc::clone(&self.balancers),
             control_status,
-            leader_seen_ms: self.proxy.health.leader_seen_ms.clone(),
-            started: self.proxy.started,
             fence: stored.obeyed.unwrap_or_default(),
+            nonce: rand::random(),
             report_state: ReportState::default(),
         };
         (session, status_receiver)
@@ -385,7 +383,7 @@ fn load_table(options: &Options, router: &Router<ConnectionPool>) -> DurableTabl
     let mut stored = match TableStore::new(options.table_path.clone()).load() {
         Ok(stored) => stored.unwrap_or_default(),
         Err(error) => {
-            tracing::error!(error = %error_chain(&error), "starting without the last route table");
+            tracing::error!(error = %format_args!("{error:#}"), "starting without the last route table");
             return DurableTable::default();
         }
     };

@@ -39,7 +39,7 @@ use crate::route::router::Router;
 #[derive(Debug)]
 pub(crate) struct Proxy {
     pub(crate) router: Arc<Router<ConnectionPool>>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) lifecycle: Lifecycle,
     /// Answers the health checks of load balancers in front of the ingress.
     pub(crate) health: Health,
     pub(crate) observer: Arc<Observer>,
@@ -50,7 +50,7 @@ pub(crate) struct Proxy {
     pub(crate) http2_window_quota: Quota,
     pub(crate) buffers: Buffers,
     pub(crate) cache_memory: Memory,
-    pub(crate) cache_lease: Arc<Lease>,
+    pub(crate) cache_lease: Lease,
     pub(crate) dialer: Arc<Dialer>,
     /// Passes the webhooks of Git servers to a control node.
     pub(crate) webhooks: WebhookRelay,

@@ -1,7 +1,7 @@
 //! Prometheus metrics of a process.
 //!
-//! A [`Family`] defines a metric. Each crate keeps its families in one constant table. A [`Page`]
-//! renders the text format, version 0.0.4, and [`serve`] serves it.
+//! A [`Family`] defines a metric. A [`Page`] renders the text format, version 0.0.4, and [`serve`]
+//! serves it.
 //!
 //! There is no registry and there are no counter types, on purpose. Each component counts in the
 //! way that is cheapest for it, and this crate runs only when a collector scrapes.

@@ -14,7 +14,9 @@ pub struct Page(String);
 #[derive(Debug)]
 pub struct Samples<'a> {
     page: &'a mut String,
-    family: &'a Family,
+    kind: Kind,
+    name: &'a str,
+    labels: &'a [&'a str],
 }
 
 /// A value of a series.
@@ -29,22 +31,44 @@ impl Page {
         Self::default()
     }
 
-    /// Starts a family. Its header is written even without series, so that collectors learn of the
-    /// metric.
-    pub fn family<'a>(&'a mut self, family: &'a Family) -> Samples<'a> {
-        let Family {
-            name, kind, help, ..
-        } = family;
+    /// Starts a family, whose parts are those of a [`Family`]. Its header is written even without
+    /// series, so that collectors learn of the metric.
+    pub fn start<'a>(
+        &'a mut self,
+        kind: Kind,
+        name: &'a str,
+        labels: &'a [&'a str],
+        help: &str,
+    ) -> Samples<'a> {
         let page = &mut self.0;
         let _ = write!(page, "# HELP {name} ");
         push_escaped(page, help, false);
         let _ = writeln!(page, "\n# TYPE {name} {kind}");
-        Samples { page, family }
+        Samples {
+            page,
+            kind,
+            name,
+            labels,
+        }
+    }
+
+    pub fn family(&mut self, family: &Family) -> Samples<'_> {
+        self.start(family.kind, family.name, family.labels, family.help)
     }
 
     /// Writes a family that has one series and no labels.
     pub fn write_unlabelled(&mut self, family: &Family, value: impl Into<Number>) {
         self.family(family).add(&[], value);
+    }
+
+    /// Writes a counter that has one series and no labels.
+    pub fn counter(&mut self, name: &str, help: &str, value: u64) {
+        self.start(Kind::Counter, name, &[], help).add(&[], value);
+    }
+
+    /// The same for a gauge.
+    pub fn gauge(&mut self, name: &str, help: &str, value: u64) {
+        self.start(Kind::Gauge, name, &[], help).add(&[], value);
     }
 
     pub fn into_text(self) -> String {
@@ -55,7 +79,7 @@ impl Page {
 impl Samples<'_> {
     /// Writes one series. `values` are the label values, in the order of the family's labels.
     pub fn add(&mut self, values: &[&str], value: impl Into<Number>) -> &mut Self {
-        debug_assert_ne!(self.family.kind, Kind::Histogram);
+        debug_assert_ne!(self.kind, Kind::Histogram);
         self.line("", values, None, value.into());
         self
     }
@@ -69,7 +93,7 @@ impl Samples<'_> {
         counts: &[u64],
         sum: f64,
     ) -> &mut Self {
-        debug_assert_eq!(self.family.kind, Kind::Histogram);
+        debug_assert_eq!(self.kind, Kind::Histogram);
         debug_assert_eq!(counts.len(), bounds.len() + 1);
         let bounds = bounds.iter().copied().chain([f64::INFINITY]);
         let mut cumulative_count = 0;
@@ -83,12 +107,12 @@ impl Samples<'_> {
     }
 
     fn line(&mut self, suffix: &str, values: &[&str], le: Option<f64>, value: Number) {
-        debug_assert_eq!(values.len(), self.family.labels.len());
+        debug_assert_eq!(values.len(), self.labels.len());
         let page = &mut *self.page;
-        page.push_str(self.family.name);
+        page.push_str(self.name);
         page.push_str(suffix);
         let mut separator = '{';
-        for (name, value) in self.family.labels.iter().zip(values) {
+        for (name, value) in self.labels.iter().zip(values) {
             let _ = write!(page, "{separator}{name}=\"");
             push_escaped(page, value, true);
             page.push('"');

@@ -13,8 +13,8 @@ use std::time::Duration;
 use rustix::net::{RecvFlags, SendFlags, recvfrom, sendto};
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::{address::Address, datagrams::Datagrams, dialer::Dialer, flows::MAX_DATAGRAM};
 
@@ -80,7 +80,7 @@ struct Sessions {
 struct Session {
     target: Address,
     upstream: Arc<Upstream>,
-    replies: JoinHandle<()>,
+    replies: AbortOnDropHandle<()>,
 }
 
 struct Upstream {
@@ -123,7 +123,7 @@ impl Sessions {
         Some(Session {
             target,
             upstream,
-            replies: tokio::spawn(replies),
+            replies: AbortOnDropHandle::new(tokio::spawn(replies)),
         })
     }
 
@@ -133,12 +133,6 @@ impl Sessions {
         let free_capacity = (MAX_SESSIONS / 2).saturating_sub(self.recent.len());
         let replying = mem::replace(&mut self.older, mem::take(&mut self.recent));
         self.older.extend(replying.into_iter().take(free_capacity));
-    }
-}
-
-impl Drop for Session {
-    fn drop(&mut self) {
-        self.replies.abort();
     }
 }
 

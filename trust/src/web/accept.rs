@@ -2,17 +2,14 @@
 
 use std::fmt;
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
+use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::server::{
     Acceptor, ClientHello, NoServerSessionStorage, ProducesTickets, ResolvesServerCert,
 };
 use rustls::sign::CertifiedKey;
-use rustls::{HandshakeKind, ProtocolVersion, ServerConfig};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{Accept, LazyConfigAcceptor, StartHandshake};
@@ -21,6 +18,9 @@ use super::acme::ACME_TLS_1;
 use super::identity::Identity;
 use super::tickets::TicketKeys;
 use crate::{H2, HTTP_1_1, provider, provider_without_p384};
+
+/// A connection after its handshake.
+pub type WebStream = TlsStream<TcpStream>;
 
 /// Selects the certificate for each handshake. It is called on the serving threads and must not
 /// block.
@@ -41,7 +41,7 @@ pub trait CertResolver: Send + Sync + 'static {
 
 /// Accepts TLS 1.2 and 1.3 with HTTP/2 and HTTP/1.1. 0-RTT is disabled, because early data can be
 /// replayed.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct WebAcceptor {
     usual: Arc<ServerConfig>,
     /// For clients that support no other key exchange.
@@ -50,6 +50,7 @@ pub struct WebAcceptor {
 
 impl WebAcceptor {
     pub fn new(resolver: Arc<dyn CertResolver>) -> Result<Self, rustls::Error> {
+        let resolver = Arc::new(RustlsResolver(resolver));
         Ok(Self {
             usual: config(provider_without_p384(), resolver.clone())?,
             with_p384: config(provider(), resolver)?,
@@ -60,7 +61,7 @@ impl WebAcceptor {
     pub async fn accept(&self, tcp: TcpStream) -> io::Result<WebStream> {
         let start = LazyConfigAcceptor::new(Acceptor::default(), tcp);
         let handshake = self.proceed(start.await?);
-        handshake.await.map(WebStream)
+        handshake.await
     }
 
     fn proceed(&self, start: StartHandshake<TcpStream>) -> Accept<TcpStream> {
@@ -76,27 +77,22 @@ impl WebAcceptor {
 
 fn config(
     provider: Arc<CryptoProvider>,
-    resolver: Arc<dyn CertResolver>,
+    resolver: Arc<RustlsResolver>,
 ) -> Result<Arc<ServerConfig>, rustls::Error> {
     let versions = [&rustls::version::TLS13, &rustls::version::TLS12];
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&versions)?
         .with_no_client_auth()
-        .with_cert_resolver(Arc::new(RustlsResolver(resolver.clone())));
+        .with_cert_resolver(resolver.clone());
     config.alpn_protocols = vec![H2.to_vec(), HTTP_1_1.to_vec(), ACME_TLS_1.to_vec()];
     // Sessions are stored only in tickets, so that any ingress can resume them.
     config.session_storage = Arc::new(NoServerSessionStorage {});
-    config.ticketer = Arc::new(Ticketer(resolver));
+    config.ticketer = resolver;
     config.max_early_data_size = 0;
     Ok(Arc::new(config))
 }
 
-impl fmt::Debug for WebAcceptor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("WebAcceptor")
-    }
-}
-
+/// Provides the current certificates and ticket keys to rustls.
 struct RustlsResolver(Arc<dyn CertResolver>);
 
 impl ResolvesServerCert for RustlsResolver {
@@ -113,16 +109,7 @@ impl ResolvesServerCert for RustlsResolver {
     }
 }
 
-impl fmt::Debug for RustlsResolver {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("RustlsResolver")
-    }
-}
-
-/// Provides the current keys to rustls.
-struct Ticketer(Arc<dyn CertResolver>);
-
-impl ProducesTickets for Ticketer {
+impl ProducesTickets for RustlsResolver {
     fn enabled(&self) -> bool {
         true
     }
@@ -140,89 +127,8 @@ impl ProducesTickets for Ticketer {
     }
 }
 
-impl fmt::Debug for Ticketer {
+impl fmt::Debug for RustlsResolver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Ticketer")
-    }
-}
-
-/// A connection after its handshake.
-#[derive(Debug)]
-pub struct WebStream(TlsStream<TcpStream>);
-
-impl WebStream {
-    /// Returns the underlying connection.
-    #[must_use]
-    pub fn tcp(&self) -> &TcpStream {
-        self.0.get_ref().0
-    }
-
-    /// Whether this is a TLS-ALPN-01 challenge. No data may follow its handshake (RFC 8737, section
-    /// 3).
-    #[must_use]
-    pub fn is_acme_challenge(&self) -> bool {
-        self.0.get_ref().1.alpn_protocol() == Some(ACME_TLS_1)
-    }
-
-    /// Returns the SNI name that the client sent, in lowercase.
-    #[must_use]
-    pub fn server_name(&self) -> Option<&str> {
-        self.0.get_ref().1.server_name()
-    }
-
-    /// Returns the negotiated TLS version.
-    #[must_use]
-    pub fn version(&self) -> Option<&'static str> {
-        match self.0.get_ref().1.protocol_version()? {
-            ProtocolVersion::TLSv1_2 => Some("TLSv1.2"),
-            ProtocolVersion::TLSv1_3 => Some("TLSv1.3"),
-            _ => None,
-        }
-    }
-
-    /// Whether the session was resumed from a ticket.
-    #[must_use]
-    pub fn is_resumed(&self) -> bool {
-        self.0.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed)
-    }
-}
-
-impl AsyncRead for WebStream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        into: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, into)
-    }
-}
-
-impl AsyncWrite for WebStream {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write_vectored(cx, bytes)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.0.is_write_vectored()
+        f.write_str("RustlsResolver")
     }
 }

@@ -5,8 +5,8 @@
 //! acknowledged, so it survives a crash. If storing fails, the acknowledgement includes the error.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use fleet_local::clock::BootTime;
@@ -22,14 +22,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::TaskTracker;
 
 use super::addresses::ControlAddresses;
-use super::error_chain;
 use super::table_store::TableStore;
-use crate::cache::lease::{self, Lease};
+use crate::cache::lease;
 use crate::clock::now_ms;
 use crate::config::Node;
-use crate::lifecycle::{Lifecycle, Phase};
-use crate::proxy::upstream::ConnectionPool;
-use crate::route::router::Router;
+use crate::lifecycle::Phase;
+use crate::proxy::Proxy;
 use crate::stream::listeners::BalancerListeners;
 use crate::trust::Trust;
 
@@ -58,29 +56,24 @@ pub(crate) struct Session {
     pub(crate) addresses: ControlAddresses,
     /// Provides further addresses of control nodes.
     pub(crate) node: Option<Node>,
-    pub(crate) router: Arc<Router<ConnectionPool>>,
+    pub(crate) proxy: Arc<Proxy>,
     pub(crate) store: TableStore,
-    pub(crate) cache_lease: Arc<Lease>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
     /// The tasks of the client connections, whose number is reported.
     pub(crate) connections: TaskTracker,
     /// The listeners of the TCP and UDP ports. Their errors are part of the status report.
     pub(crate) balancers: Arc<BalancerListeners>,
     pub(crate) control_status: watch::Sender<ControlStatus>,
-    /// When a session was last known to be open, counted from `started`.
-    pub(crate) leader_seen_ms: Arc<AtomicU64>,
-    pub(crate) started: Instant,
     /// The highest fencing token of any accepted order. An order with a lower one is rejected. The
     /// token is stored and reported as `obeyed`.
     pub(crate) fence: wire::Fence,
+    /// Identifies this process, so that the leader can distinguish a reconnect from a restart.
+    pub(crate) nonce: u64,
     pub(crate) report_state: ReportState,
 }
 
 /// The state that is carried from one report to the next.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ReportState {
-    /// Identifies this process, so that the leader can distinguish a reconnect from a restart.
-    nonce: u64,
     /// The number of the last status report.
     sequence: u64,
     /// The last update was invalid, so the ingress requests a full table.
@@ -90,19 +83,6 @@ pub(crate) struct ReportState {
     /// The current table could not be stored.
     unsaved: bool,
     lease_requested_at: BootTime,
-}
-
-impl Default for ReportState {
-    fn default() -> Self {
-        Self {
-            nonce: rand::random(),
-            sequence: 0,
-            wants_full: false,
-            reason: String::new(),
-            unsaved: false,
-            lease_requested_at: BootTime(0),
-        }
-    }
 }
 
 /// Why a session ended.
@@ -145,7 +125,8 @@ impl Session {
                 return;
             }
             let leader = end.leader();
-            tracing::info!(%address, error = %error_chain(&end), ?leader, "not connected to the control plane");
+            let error = format!("{:#}", anyhow::Error::new(end));
+            tracing::info!(%address, %error, ?leader, "not connected to the control plane");
             let wait = self.addresses.failed(leader);
             if self.addresses.exhausted() {
                 self.control_status.send_replace(ControlStatus::Unreachable);
@@ -170,14 +151,14 @@ impl Session {
             .await?
             .map_err(Box::new)?;
         let mut orders = session.into_inner();
-        let mut phase = self.lifecycle.watch();
+        let mut phase = self.proxy.lifecycle.watch();
         let mut heartbeat = tokio::time::interval(HEARTBEAT);
         heartbeat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let (router, mut has_order) = (Arc::clone(&self.router), false);
+        let (proxy, mut has_order) = (Arc::clone(&self.proxy), false);
         loop {
             if has_order {
-                self.leader_seen_ms
-                    .store(now_ms(self.started), Ordering::Relaxed);
+                let now = now_ms(proxy.started);
+                proxy.health.leader_seen_ms.store(now, Ordering::Relaxed);
             }
             tokio::select! {
                 order = orders.message() => {
@@ -197,7 +178,7 @@ impl Session {
                 _ = heartbeat.tick() => if self.report_state.unsaved {
                     self.save().await;
                 },
-                () = router.report_due() => {}
+                () = proxy.router.report_due() => {}
                 Ok(()) = phase.changed() => {}
             }
             let status = Report::Status(self.status());
@@ -233,14 +214,14 @@ impl Session {
                 .map_err(SessionEnd::Compression),
             false => Ok(routes),
         };
+        let router = &self.proxy.router;
         let applied = match order.routes {
             Some(RouteUpdate::Full(table)) => {
-                Some(self.router.apply(wire::RouteTable::decode(expand(table)?)?))
+                Some(router.apply(wire::RouteTable::decode(expand(table)?)?))
             }
-            Some(RouteUpdate::Delta(delta)) => Some(
-                self.router
-                    .apply_delta(wire::RouteDelta::decode(expand(delta)?)?),
-            ),
+            Some(RouteUpdate::Delta(delta)) => {
+                Some(router.apply_delta(wire::RouteDelta::decode(expand(delta)?)?))
+            }
             None => None,
         };
         let changed = match applied {
@@ -260,12 +241,14 @@ impl Session {
             }
         };
         if order.lease_granted_for != 0 && !self.report_state.wants_full {
-            self.cache_lease.grant(BootTime(order.lease_granted_for));
+            self.proxy
+                .cache_lease
+                .grant(BootTime(order.lease_granted_for));
         }
         if changed || addresses_changed || new_term {
             self.save().await;
         }
-        if self.router.has_table() {
+        if self.proxy.router.has_table() {
             self.control_status.send_replace(ControlStatus::Connected);
         }
         Ok(())
@@ -276,7 +259,7 @@ impl Session {
     /// A process whose listeners a new ingress process has taken over stores nothing, because that
     /// process now writes the file.
     async fn save(&mut self) {
-        if self.lifecycle.is_replaced() {
+        if self.proxy.lifecycle.is_replaced() {
             return;
         }
         let table = wire::DurableTable {
@@ -284,7 +267,7 @@ impl Session {
             node_id: self.node_id,
             obeyed: Some(self.fence),
             control_addresses: self.addresses.search.addresses().to_vec(),
-            table: self.router.to_message(),
+            table: self.proxy.router.to_message(),
         };
         let store = self.store.clone();
         let saved = tokio::task::spawn_blocking(move || store.save(&table)).await;
@@ -295,8 +278,8 @@ impl Session {
                 }
                 return;
             }
-            Ok(Err(error)) => error_chain(&error),
-            Err(panicked) => error_chain(&panicked),
+            Ok(Err(error)) => format!("{error:#}"),
+            Err(panicked) => panicked.to_string(),
         };
         if !std::mem::replace(&mut self.report_state.unsaved, true) {
             tracing::error!(
@@ -308,16 +291,17 @@ impl Session {
     }
 
     fn hello(&self) -> wire::IngressHello {
-        let status = self.router.in_flight();
+        let status = self.proxy.router.in_flight();
         // See `RouteTable` in ingress.proto for the definition of the digest.
         let digest = self
+            .proxy
             .router
             .to_message()
             .map(|table| Sha256::digest(table.encode_to_vec()).to_vec());
         wire::IngressHello {
             cluster_id: self.cluster_id.clone(),
             node_id: self.node_id,
-            process_nonce: self.report_state.nonce,
+            process_nonce: self.nonce,
             applied_generation: status.applied_generation,
             table_digest: digest.unwrap_or_default().into(),
             obeyed: Some(self.fence),
@@ -332,8 +316,8 @@ impl Session {
     /// Each grant causes a report, so not each report may request one.
     fn request_lease(&mut self) -> Option<u64> {
         let (now, last) = (BootTime::now(), &mut self.report_state.lease_requested_at);
-        let is_due =
-            now.0 >= last.0 + lease::RENEWAL_MS && !self.router.current.load().caches.is_empty();
+        let is_due = now.0 >= last.0 + lease::RENEWAL_MS
+            && !self.proxy.router.current.load().caches.is_empty();
         is_due.then(|| {
             *last = now;
             now.0
@@ -341,7 +325,7 @@ impl Session {
     }
 
     fn status(&mut self) -> wire::IngressStatus {
-        let status = self.router.take_status(now_ms(self.started));
+        let status = self.proxy.router.take_status(now_ms(self.proxy.started));
         self.report_state.sequence += 1;
         wire::IngressStatus {
             sequence: self.report_state.sequence,
@@ -350,7 +334,7 @@ impl Session {
             connections: self.connections.len() as u64,
             wants_full: self.report_state.wants_full,
             reason: self.report_state.reason.clone(),
-            stopping: self.lifecycle.is_closing(),
+            stopping: self.proxy.lifecycle.is_closing(),
             ..status
         }
     }

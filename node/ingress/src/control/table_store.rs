@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 
+use anyhow::{Context as _, Result, ensure};
 use fleet_proto::internal::DurableTable;
 use prost::Message as _;
 
@@ -18,66 +19,36 @@ pub(crate) struct TableStore {
     path: PathBuf,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Error {
-    #[error("failed to read {path}")]
-    Read { path: PathBuf, source: io::Error },
-    #[error("{path} is not a route table in a supported format")]
-    Format { path: PathBuf },
-    #[error("{path} has a wrong checksum")]
-    Checksum { path: PathBuf },
-    #[error("failed to decode {path}")]
-    Decode {
-        path: PathBuf,
-        source: prost::DecodeError,
-    },
-    #[error("failed to write {path}")]
-    Write { path: PathBuf, source: io::Error },
-}
-
 impl TableStore {
     pub(crate) fn new(path: PathBuf) -> Self {
         Self { path }
     }
 
     /// Returns the stored table, or `None` if there is no file.
-    pub(crate) fn load(&self) -> Result<Option<DurableTable>, Error> {
-        let path = || self.path.clone();
+    pub(crate) fn load(&self) -> Result<Option<DurableTable>> {
+        let path = self.path.display();
         let bytes = match std::fs::read(&self.path) {
-            Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(source) => {
-                return Err(Error::Read {
-                    path: path(),
-                    source,
-                });
-            }
+            read => read.with_context(|| format!("failed to read {path}"))?,
         };
-        if bytes.len() < HEADER || !bytes.starts_with(MAGIC) {
-            return Err(Error::Format { path: path() });
-        }
+        ensure!(
+            bytes.len() >= HEADER && bytes.starts_with(MAGIC),
+            "{path} is not a route table in a supported format"
+        );
         let (header, body) = bytes.split_at(HEADER);
-        if header[MAGIC.len()..] != crc32c::crc32c(body).to_le_bytes() {
-            return Err(Error::Checksum { path: path() });
-        }
-        let table = DurableTable::decode(body);
-        table.map(Some).map_err(|source| Error::Decode {
-            path: path(),
-            source,
-        })
+        let checksum = crc32c::crc32c(body).to_le_bytes();
+        ensure!(header.ends_with(&checksum), "{path} has a wrong checksum");
+        let table =
+            DurableTable::decode(body).with_context(|| format!("failed to decode {path}"))?;
+        Ok(Some(table))
     }
 
     /// Replaces the file atomically.
-    pub(crate) fn save(&self, table: &DurableTable) -> Result<(), Error> {
+    pub(crate) fn save(&self, table: &DurableTable) -> Result<()> {
         let body = table.encode_to_vec();
-        let mut bytes = Vec::with_capacity(HEADER + body.len());
-        bytes.extend_from_slice(MAGIC);
-        bytes.extend_from_slice(&crc32c::crc32c(&body).to_le_bytes());
-        bytes.extend_from_slice(&body);
-        self.replace(&bytes).map_err(|source| Error::Write {
-            path: self.path.clone(),
-            source,
-        })
+        let checksum = crc32c::crc32c(&body).to_le_bytes();
+        self.replace(&[&MAGIC[..], &checksum, &body].concat())
+            .with_context(|| format!("failed to write {}", self.path.display()))
     }
 
     fn replace(&self, bytes: &[u8]) -> io::Result<()> {

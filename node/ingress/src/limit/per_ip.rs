@@ -12,9 +12,10 @@
 
 use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use super::rate_limit::{RateLimit, RetryAfter};
+use crate::lock;
 
 const BUCKET_SIZE: usize = 8;
 /// The table takes 1.6 MiB at 24 bytes per entry, and is allocated on first use.
@@ -94,9 +95,7 @@ impl PerIpTable {
         };
         let buckets = self.buckets.get_or_init(empty);
         let index = tag as usize % BUCKETS;
-        buckets[index]
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        lock(&buckets[index])
     }
 }
 

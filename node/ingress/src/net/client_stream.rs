@@ -8,10 +8,11 @@ use std::task::{Context, Poll, ready};
 use bytes::BytesMut;
 use fleet_trust::WebStream;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustls::ProtocolVersion;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
+use tokio_util::either::Either;
 
-use super::maybe_tls::MaybeTls;
 use super::write_timeout::PeerClosed;
 
 /// The read buffer is on the stack, so an idle connection needs no memory for it.
@@ -31,29 +32,32 @@ pub(crate) fn poll_read_unbuffered(
     Poll::Ready(Ok(read.filled().len()))
 }
 
-pub(crate) type ClientStream = MaybeTls<WebStream>;
+/// The TLS session is boxed, because it takes a kilobyte that plain connections do not need.
+pub(crate) type ClientStream = Either<TcpStream, Box<WebStream>>;
 
-impl ClientStream {
-    /// Returns the TLS version, or `None` for plain HTTP.
-    pub(crate) fn tls(&self) -> Option<&'static str> {
-        match self {
-            Self::Plain(_) => None,
-            Self::Tls(stream) => stream.version(),
-        }
+/// Returns `None` for plain HTTP.
+pub(crate) fn tls_version(stream: &ClientStream) -> Option<&'static str> {
+    let Either::Right(tls) = stream else {
+        return None;
+    };
+    match tls.get_ref().1.protocol_version()? {
+        ProtocolVersion::TLSv1_2 => Some("TLSv1.2"),
+        ProtocolVersion::TLSv1_3 => Some("TLSv1.3"),
+        _ => None,
     }
+}
 
-    pub(crate) fn tcp(&self) -> &TcpStream {
-        match self {
-            Self::Plain(stream) => stream,
-            Self::Tls(stream) => stream.tcp(),
-        }
+pub(crate) fn tcp(stream: &ClientStream) -> &TcpStream {
+    match stream {
+        Either::Left(plain) => plain,
+        Either::Right(tls) => tls.get_ref().0,
     }
 }
 
 impl PeerClosed for ClientStream {
     fn peer_closed(&self) -> bool {
         let closed = PollFlags::RDHUP | PollFlags::HUP | PollFlags::ERR;
-        let mut fds = [PollFd::new(self.tcp(), closed)];
+        let mut fds = [PollFd::new(tcp(self), closed)];
         let polled = poll(&mut fds, Some(&Timespec::default()));
         polled.is_ok() && fds[0].revents().intersects(closed)
     }

@@ -4,7 +4,7 @@ use std::io;
 use std::net::TcpListener;
 use std::time::Duration;
 
-use rustix::net::{Shutdown, sockopt};
+use rustix::net::Shutdown;
 use socket2::{SockFilter, SockRef};
 
 use crate::limit;
@@ -28,16 +28,6 @@ const DROP_SYN: [SockFilter; 4] = [
 pub struct Listeners {
     pub http: Vec<TcpListener>,
     pub https: Vec<TcpListener>,
-}
-
-/// Listeners for plain HTTP only.
-impl From<Vec<TcpListener>> for Listeners {
-    fn from(http: Vec<TcpListener>) -> Self {
-        Self {
-            http,
-            https: Vec::new(),
-        }
-    }
 }
 
 impl Listeners {
@@ -72,11 +62,7 @@ pub(crate) fn prepare(listener: TcpListener) -> io::Result<tokio::net::TcpListen
     // come from the supervisor.
     rustix::net::listen(&listener, i32::MAX)?;
     // Accepted connections inherit these options.
-    sockopt::set_tcp_nodelay(&listener, true)?;
-    sockopt::set_socket_keepalive(&listener, true)?;
-    sockopt::set_tcp_keepidle(&listener, limit::CLIENT_KEEPALIVE_IDLE)?;
-    sockopt::set_tcp_keepintvl(&listener, limit::CLIENT_KEEPALIVE_INTERVAL)?;
-    sockopt::set_tcp_keepcnt(&listener, limit::CLIENT_KEEPALIVE_PROBES)?;
+    limit::CLIENT_KEEPALIVE.apply(&listener)?;
     tokio::net::TcpListener::from_std(listener)
 }
 

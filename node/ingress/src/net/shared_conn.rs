@@ -6,16 +6,17 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio_util::io::poll_read_buf;
 
-use super::client_stream::{ClientStream, poll_read_unbuffered};
+use super::client_stream::{ClientStream, poll_read_unbuffered, tcp};
 use super::write_timeout::WriteTimeout;
 use crate::limit;
+use crate::lock;
 use crate::protocol::http1::head;
 
 /// Both the reader and the writer hold the connection. Each locks it for a single poll.
@@ -96,7 +97,7 @@ impl SharedConn {
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, ConnState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Shuts down the sending side. Returns the stream, which can still be read.
@@ -198,7 +199,7 @@ impl ConnState {
         // This is polled often and is nearly always pending, so check the socket before TLS does
         // any work.
         if let Ok(client) = self.stream()
-            && client.stream.tcp().poll_read_ready(cx).is_pending()
+            && tcp(&client.stream).poll_read_ready(cx).is_pending()
         {
             return Poll::Pending;
         }

@@ -15,14 +15,9 @@ pub(crate) struct ConnectionStats {
     /// Request bodies that should have been read completely before forwarding, but were streamed
     /// for lack of buffer space.
     pub(crate) unbuffered: Counter,
-    handshakes: [Counter; HandshakeResult::LABELS.len()],
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HandshakeResult {
-    Full,
-    Resumed,
-    Failed,
+    pub(crate) full_handshakes: Counter,
+    pub(crate) resumed_handshakes: Counter,
+    pub(crate) failed_handshakes: Counter,
 }
 
 #[derive(Debug, Default)]
@@ -39,21 +34,5 @@ impl Counter {
 
     pub(super) fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
-    }
-}
-
-impl HandshakeResult {
-    /// The results of a TLS handshake, in variant order.
-    const LABELS: [&'static str; 3] = ["full", "resumed", "failed"];
-}
-
-impl ConnectionStats {
-    pub(crate) fn count_handshake(&self, result: HandshakeResult) {
-        self.handshakes[result as usize].increment();
-    }
-
-    pub(super) fn handshakes(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        let counts = self.handshakes.iter().map(Counter::get);
-        HandshakeResult::LABELS.into_iter().zip(counts)
     }
 }

@@ -7,11 +7,11 @@
 
 use std::time::Duration;
 
-use fleet_metrics::{Family, Kind, Page, Process, Samples};
+use fleet_metrics::{Kind, Page, Process, Samples};
 
-use super::Observer;
 use super::port_stats::{self, PortMetrics};
 use super::request_stats::{LATENCY_BUCKET_BOUNDS, ReleaseLabels, Totals};
+use super::{ConnectionStats, Observer};
 
 #[derive(Debug)]
 pub(crate) struct RouteMetrics {
@@ -39,21 +39,7 @@ pub(crate) struct ReleaseMetrics {
     pub(crate) in_flight: u64,
 }
 
-/// The data that the page is rendered from.
-struct View<'a> {
-    observer: &'a Observer,
-    routes: &'a RouteMetrics,
-    total: Totals,
-    /// Open client connections.
-    connections: usize,
-}
-
-type WriteSamples = fn(&mut Samples<'_>, &View<'_>);
-type Metric = (Family, WriteSamples);
-type Labels = &'static [&'static str];
-
-const NO_LABELS: Labels = &[];
-const RELEASE_LABELS: Labels = &["app", "environment", "release"];
+const RELEASE_LABELS: [&str; 3] = ["app", "environment", "release"];
 
 pub(crate) fn render(
     observer: &Observer,
@@ -67,292 +53,222 @@ pub(crate) fn render(
     for release in &routes.releases {
         total.add(&release.totals);
     }
-    let view = View {
-        observer,
-        routes,
-        total,
-        connections,
-    };
     let mut page = Page::new();
-    for (family, write) in INGRESS_FAMILIES.iter().chain(&RELEASE_FAMILIES) {
-        write(&mut page.family(family), &view);
+    write_requests(&mut page, routes, &total);
+    write_connections(&mut page, &observer.counters, connections);
+    write_table(&mut page, routes);
+    let mut lines = page.start(
+        Kind::Counter,
+        "fleet_ingress_access_log_lines_total",
+        &["result"],
+        "access log lines by result: written or lost",
+    );
+    if let Some(log) = &observer.log {
+        lines.add(&["written"], log.written());
+        lines.add(&["lost"], log.lost());
     }
+    write_releases(&mut page, &routes.releases);
     port_stats::write(&mut page, ports);
     process.write(&mut page);
     page.into_text()
 }
 
-const INGRESS_FAMILIES: [Metric; 25] = [
-    counter(
+fn write_requests(page: &mut Page, routes: &RouteMetrics, total: &Totals) {
+    let mut requests = page.start(
+        Kind::Counter,
         "fleet_ingress_requests_total",
         &["code"],
         "finished requests by status class; none means that the client disconnected first",
-        |samples, view| labelled(samples, &[], view.total.requests()),
-    ),
-    gauge(
+    );
+    labelled(&mut requests, &[], total.requests());
+    page.gauge(
         "fleet_ingress_requests_in_flight",
-        NO_LABELS,
         "requests and upgraded connections in progress at frontends",
-        |samples, view| scalar(samples, view.routes.in_flight),
-    ),
-    gauge(
+        routes.in_flight,
+    );
+    page.gauge(
         "fleet_ingress_requests_held",
-        NO_LABELS,
         "requests waiting for a route table with an available frontend",
-        |samples, view| scalar(samples, view.routes.waiting_for_table),
-    ),
-    gauge(
+        routes.waiting_for_table,
+    );
+    page.gauge(
         "fleet_ingress_requests_queued",
-        NO_LABELS,
         "requests waiting for an overloaded frontend",
-        |samples, view| scalar(samples, view.routes.queued),
-    ),
-    histogram(
-        "fleet_ingress_request_duration_seconds",
-        NO_LABELS,
-        "time from the start of a request to its response headers",
-        |samples, view| latency(samples, &[], &view.total),
-    ),
-    counter(
-        "fleet_ingress_received_bytes_total",
-        NO_LABELS,
-        "bytes received in request bodies and upgraded connections",
-        |samples, view| scalar(samples, view.total.received()),
-    ),
-    counter(
-        "fleet_ingress_sent_bytes_total",
-        NO_LABELS,
-        "bytes sent in response bodies and upgraded connections",
-        |samples, view| scalar(samples, view.total.sent()),
-    ),
-    counter(
-        "fleet_ingress_retries_total",
-        NO_LABELS,
-        "retries after a failed attempt",
-        |samples, view| scalar(samples, view.total.retries()),
-    ),
-    counter(
-        "fleet_ingress_resends_total",
-        NO_LABELS,
-        "retries of requests that a frontend may already have received",
-        |samples, view| scalar(samples, view.total.resends()),
-    ),
-    counter(
-        "fleet_ingress_ejections_total",
-        NO_LABELS,
-        "ejections of frontends after repeated failures",
-        |samples, view| scalar(samples, view.total.ejections()),
-    ),
-    counter(
-        "fleet_ingress_cache_hits_total",
-        NO_LABELS,
-        "requests answered from the cache",
-        |samples, view| scalar(samples, view.total.cache_hits()),
-    ),
-    gauge(
+        routes.queued,
+    );
+    write_totals(page, "fleet_ingress", &[], &[([], total)]);
+    page.gauge(
         "fleet_ingress_cache_bytes",
-        NO_LABELS,
         "memory of the cache",
-        |samples, view| scalar(samples, view.routes.cache_bytes),
-    ),
-    counter(
+        routes.cache_bytes,
+    );
+    let mut pages = page.start(
+        Kind::Counter,
         "fleet_ingress_pages_total",
         &["reason"],
         "responses generated by the ingress",
-        |samples, view| labelled(samples, &[], view.total.error_pages()),
-    ),
-    counter(
+    );
+    labelled(&mut pages, &[], total.error_pages());
+}
+
+fn write_connections(page: &mut Page, counters: &ConnectionStats, open: usize) {
+    page.counter(
         "fleet_ingress_connections_total",
-        NO_LABELS,
         "client connections accepted",
-        |samples, view| scalar(samples, view.observer.counters.accepted.get()),
-    ),
-    gauge(
+        counters.accepted.get(),
+    );
+    page.gauge(
         "fleet_ingress_connections_open",
-        NO_LABELS,
         "client connections open",
-        |samples, view| scalar(samples, view.connections as u64),
-    ),
-    counter(
+        open as u64,
+    );
+    page.counter(
         "fleet_ingress_connections_refused_total",
-        NO_LABELS,
         "connections closed because of a missing PROXY header or a per-address limit",
-        |samples, view| scalar(samples, view.observer.counters.refused.get()),
-    ),
-    counter(
+        counters.refused.get(),
+    );
+    page.counter(
         "fleet_ingress_connections_malformed_total",
-        NO_LABELS,
         "connections closed because of invalid or ambiguous HTTP",
-        |samples, view| scalar(samples, view.observer.counters.malformed.get()),
-    ),
-    counter(
+        counters.malformed.get(),
+    );
+    page.counter(
         "fleet_ingress_accept_errors_total",
-        NO_LABELS,
         "failures to accept a connection because descriptors or memory ran out",
-        |samples, view| scalar(samples, view.observer.counters.accept_errors.get()),
-    ),
-    counter(
+        counters.accept_errors.get(),
+    );
+    page.counter(
         "fleet_ingress_buffer_overflows_total",
-        NO_LABELS,
         "request bodies that were streamed because there was no space to buffer them",
-        |samples, view| scalar(samples, view.observer.counters.unbuffered.get()),
-    ),
-    counter(
+        counters.unbuffered.get(),
+    );
+    let mut handshakes = page.start(
+        Kind::Counter,
         "fleet_ingress_tls_handshakes_total",
         &["result"],
         "TLS handshakes by result: full, resumed or failed",
-        |samples, view| labelled(samples, &[], view.observer.counters.handshakes()),
-    ),
-    gauge(
-        "fleet_ingress_table_generation",
-        NO_LABELS,
-        "version of the current route table; 0 before the first one",
-        |samples, view| scalar(samples, view.routes.route_version),
-    ),
-    gauge(
-        "fleet_ingress_table_age_seconds",
-        NO_LABELS,
-        "time since the current route table was applied",
-        |samples, view| {
-            if let Some(age) = view.routes.table_age {
-                samples.add(&[], age.as_secs_f64());
-            }
-        },
-    ),
-    gauge(
-        "fleet_ingress_frontends",
-        NO_LABELS,
-        "frontends in the route table",
-        |samples, view| scalar(samples, view.routes.upstreams),
-    ),
-    gauge(
-        "fleet_ingress_frontends_ejected",
-        NO_LABELS,
-        "frontends that are currently ejected after repeated failures",
-        |samples, view| scalar(samples, view.routes.ejected),
-    ),
-    counter(
-        "fleet_ingress_access_log_lines_total",
-        &["result"],
-        "access log lines by result: written or lost",
-        |samples, view| {
-            if let Some(log) = &view.observer.log {
-                samples
-                    .add(&["written"], log.written())
-                    .add(&["lost"], log.lost());
-            }
-        },
-    ),
-];
+    );
+    handshakes.add(&["full"], counters.full_handshakes.get());
+    handshakes.add(&["resumed"], counters.resumed_handshakes.get());
+    handshakes.add(&["failed"], counters.failed_handshakes.get());
+}
 
-const RELEASE_FAMILIES: [Metric; 10] = [
-    counter(
+fn write_table(page: &mut Page, routes: &RouteMetrics) {
+    page.gauge(
+        "fleet_ingress_table_generation",
+        "version of the current route table; 0 before the first one",
+        routes.route_version,
+    );
+    let mut samples = page.start(
+        Kind::Gauge,
+        "fleet_ingress_table_age_seconds",
+        &[],
+        "time since the current route table was applied",
+    );
+    if let Some(age) = routes.table_age {
+        samples.add(&[], age.as_secs_f64());
+    }
+    page.gauge(
+        "fleet_ingress_frontends",
+        "frontends in the route table",
+        routes.upstreams,
+    );
+    page.gauge(
+        "fleet_ingress_frontends_ejected",
+        "frontends that are currently ejected after repeated failures",
+        routes.ejected,
+    );
+}
+
+fn write_releases(page: &mut Page, releases: &[ReleaseMetrics]) {
+    let series = Vec::from_iter(
+        releases
+            .iter()
+            .map(|release| (labels(release), &release.totals)),
+    );
+    let mut requests = page.start(
+        Kind::Counter,
         "fleet_release_requests_total",
         &["app", "environment", "release", "code"],
         "finished requests by status class",
-        |samples, view| {
-            for release in &view.routes.releases {
-                labelled(samples, &labels(release), release.totals.requests());
-            }
-        },
-    ),
-    gauge(
+    );
+    for (values, totals) in &series {
+        labelled(&mut requests, values, totals.requests());
+    }
+    let mut in_flight = page.start(
+        Kind::Gauge,
         "fleet_release_requests_in_flight",
-        RELEASE_LABELS,
+        &RELEASE_LABELS,
         "requests in progress at frontends of the release",
-        |samples, view| per_release(samples, view, |release| release.in_flight),
-    ),
-    histogram(
-        "fleet_release_request_duration_seconds",
-        RELEASE_LABELS,
-        "time from the start of a request to its response headers",
-        |samples, view| {
-            for release in &view.routes.releases {
-                latency(samples, &labels(release), &release.totals);
-            }
-        },
-    ),
-    counter(
-        "fleet_release_received_bytes_total",
-        RELEASE_LABELS,
-        "bytes received in request bodies and upgraded connections",
-        |samples, view| per_release(samples, view, |release| release.totals.received()),
-    ),
-    counter(
-        "fleet_release_sent_bytes_total",
-        RELEASE_LABELS,
-        "bytes sent in response bodies and upgraded connections",
-        |samples, view| per_release(samples, view, |release| release.totals.sent()),
-    ),
-    counter(
-        "fleet_release_retries_total",
-        RELEASE_LABELS,
-        "retries after a failed attempt",
-        |samples, view| per_release(samples, view, |release| release.totals.retries()),
-    ),
-    counter(
-        "fleet_release_resends_total",
-        RELEASE_LABELS,
-        "retries of requests that a frontend may already have received",
-        |samples, view| per_release(samples, view, |release| release.totals.resends()),
-    ),
-    counter(
-        "fleet_release_ejections_total",
-        RELEASE_LABELS,
-        "ejections of frontends after repeated failures",
-        |samples, view| per_release(samples, view, |release| release.totals.ejections()),
-    ),
-    counter(
-        "fleet_release_cache_hits_total",
-        RELEASE_LABELS,
-        "requests answered from the cache",
-        |samples, view| per_release(samples, view, |release| release.totals.cache_hits()),
-    ),
-    counter(
+    );
+    for release in releases {
+        in_flight.add(&labels(release), release.in_flight);
+    }
+    write_totals(page, "fleet_release", &RELEASE_LABELS, &series);
+    let mut pages = page.start(
+        Kind::Counter,
         "fleet_release_pages_total",
         &["app", "environment", "release", "reason"],
         "responses generated by the ingress",
-        |samples, view| {
-            for release in &view.routes.releases {
-                let pages = release
-                    .totals
-                    .error_pages()
-                    .filter(|(_, count)| *count != 0);
-                labelled(samples, &labels(release), pages);
-            }
-        },
-    ),
-];
-
-const fn counter(
-    name: &'static str,
-    labels: Labels,
-    help: &'static str,
-    write: WriteSamples,
-) -> Metric {
-    (Family::new(Kind::Counter, name, labels, help), write)
+    );
+    for (values, totals) in &series {
+        let counts = totals.error_pages().filter(|(_, count)| *count != 0);
+        labelled(&mut pages, values, counts);
+    }
 }
 
-const fn gauge(
-    name: &'static str,
-    labels: Labels,
-    help: &'static str,
-    write: WriteSamples,
-) -> Metric {
-    (Family::new(Kind::Gauge, name, labels, help), write)
-}
-
-const fn histogram(
-    name: &'static str,
-    labels: Labels,
-    help: &'static str,
-    write: WriteSamples,
-) -> Metric {
-    (Family::new(Kind::Histogram, name, labels, help), write)
-}
-
-fn scalar(samples: &mut Samples<'_>, value: u64) {
-    samples.add(&[], value);
+/// Writes the families that the process and the releases have in common. Each of `series` has the
+/// values of `labels`.
+fn write_totals<const N: usize>(
+    page: &mut Page,
+    prefix: &str,
+    labels: &[&str; N],
+    series: &[([&str; N], &Totals)],
+) {
+    let name = format!("{prefix}_request_duration_seconds");
+    let help = "time from the start of a request to its response headers";
+    let mut durations = page.start(Kind::Histogram, &name, labels, help);
+    for (values, totals) in series {
+        let (counts, sum) = (totals.latency(), totals.latency_seconds());
+        durations.histogram(values, &LATENCY_BUCKET_BOUNDS, counts, sum);
+    }
+    let mut counter = |name: &str, help: &str, value: fn(&Totals) -> u64| {
+        let name = format!("{prefix}_{name}");
+        let mut samples = page.start(Kind::Counter, &name, labels, help);
+        for (values, totals) in series {
+            samples.add(values, value(totals));
+        }
+    };
+    counter(
+        "received_bytes_total",
+        "bytes received in request bodies and upgraded connections",
+        Totals::received,
+    );
+    counter(
+        "sent_bytes_total",
+        "bytes sent in response bodies and upgraded connections",
+        Totals::sent,
+    );
+    counter(
+        "retries_total",
+        "retries after a failed attempt",
+        Totals::retries,
+    );
+    counter(
+        "resends_total",
+        "retries of requests that a frontend may already have received",
+        Totals::resends,
+    );
+    counter(
+        "ejections_total",
+        "ejections of frontends after repeated failures",
+        Totals::ejections,
+    );
+    counter(
+        "cache_hits_total",
+        "requests answered from the cache",
+        Totals::cache_hits,
+    );
 }
 
 /// Adds one series for each value of the last label.
@@ -363,22 +279,6 @@ fn labelled(
 ) {
     for (last, count) in counts {
         samples.add(&[labels, &[last]].concat(), count);
-    }
-}
-
-fn latency(samples: &mut Samples<'_>, labels: &[&str], totals: &Totals) {
-    samples.histogram(
-        labels,
-        &LATENCY_BUCKET_BOUNDS,
-        totals.latency(),
-        totals.latency_seconds(),
-    );
-}
-
-/// Adds one series for each release.
-fn per_release(samples: &mut Samples<'_>, view: &View<'_>, value: fn(&ReleaseMetrics) -> u64) {
-    for release in &view.routes.releases {
-        samples.add(&labels(release), value(release));
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, BytesMut};
@@ -13,6 +13,7 @@ use tokio::io::AsyncWrite;
 
 use super::headers;
 use super::http1::head::write_interim;
+use crate::lock;
 
 /// The interim responses that the client has yet to get. The queue is filled while a request's
 /// future is polled, and emptied by the same task afterwards. It holds at most
@@ -35,7 +36,7 @@ impl InterimQueue {
     pub(crate) fn push(&self, mut head: Parts) {
         headers::filter_for_client(&mut head.headers);
         head.headers.remove(CONTENT_LENGTH);
-        let mut heads = self.heads.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut heads = lock(&self.heads);
         heads.push(head);
         self.filled.store(true, Ordering::Relaxed);
     }
@@ -49,7 +50,7 @@ impl InterimQueue {
             return Vec::new();
         }
         self.filled.store(false, Ordering::Relaxed);
-        std::mem::take(&mut self.heads.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut lock(&self.heads))
     }
 }
 

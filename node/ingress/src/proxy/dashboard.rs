@@ -2,7 +2,7 @@
 //! port. If that fails, the next one gets the request; its request id makes that safe.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,6 +28,7 @@ use super::upstream::error::UpstreamError;
 use crate::body::RequestBody;
 use crate::body::whole::WholeBodies;
 use crate::config::Node;
+use crate::lock;
 use crate::protocol::forwarded_headers::Client;
 use crate::protocol::target::RequestTarget;
 
@@ -105,7 +106,7 @@ impl DashboardRelay {
 
     async fn exchange(&self, head: &Request<()>, body: Bytes) -> Result<Answer, StatusCode> {
         let node = self.node.as_ref().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
-        let current = self.lock().clone();
+        let current = lock(&self.current).clone();
         let tried = current.as_ref().map(|(address, _)| address.clone());
         let others = std::iter::once_with(|| node.control_addresses()).flatten();
         let others = others
@@ -129,7 +130,7 @@ impl DashboardRelay {
                     refused = Some((response, input))
                 }
                 Ok(response) => {
-                    *self.lock() = Some((address, channel));
+                    *lock(&self.current) = Some((address, channel));
                     return Ok((response, input));
                 }
                 Err(error) => {
@@ -139,16 +140,12 @@ impl DashboardRelay {
                 }
             }
         }
-        self.lock().take();
+        lock(&self.current).take();
         // 503 promises that the request had no effect.
         match may_have_run {
             true => Err(StatusCode::GATEWAY_TIMEOUT),
             false => refused.ok_or(StatusCode::SERVICE_UNAVAILABLE),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<(Endpoint, Channel)>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

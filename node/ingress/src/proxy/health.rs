@@ -1,6 +1,5 @@
 //! The health check for load balancers in front of the ingress.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use http::header::CACHE_CONTROL;
@@ -26,7 +25,7 @@ pub(crate) struct Health {
     /// `Proxy::started`.
     load_balancer_present_until_ms: AtomicU64,
     /// When the ingress last had a session with a leader, on the same clock.
-    pub(crate) leader_seen_ms: Arc<AtomicU64>,
+    pub(crate) leader_seen_ms: AtomicU64,
 }
 
 /// OPTIONS is accepted because haproxy uses it for checks by default.

@@ -40,7 +40,7 @@ pub(crate) async fn run(
 ) {
     let upstream = exchange.upgraded().ok_or(io::ErrorKind::Unsupported);
     match (client.await, upstream) {
-        (Ok(client), Ok(upstream)) => {
+        (Ok(client), Ok((early, upstream))) => {
             let (received, sent) = (AtomicU64::new(0), AtomicU64::new(0));
             let count = |to: &AtomicU64, bytes: &[u8]| {
                 to.fetch_add(bytes.len() as u64, Ordering::Relaxed);
@@ -48,7 +48,7 @@ pub(crate) async fn run(
             let client = InspectReader::new(TokioIo::new(client), |bytes| count(&received, bytes));
             let client = InspectWriter::new(client, |bytes| count(&sent, bytes));
             let ends = (client, upstream);
-            if let Err(error) = relay(ends, protocol, expired).await {
+            if let Err(error) = relay(ends, early, protocol, expired).await {
                 tracing::debug!(%error, "an upgraded connection ended with an error");
             }
             record.add_received(received.load(Ordering::Relaxed));
@@ -63,8 +63,10 @@ pub(crate) async fn run(
     drop(exchange);
 }
 
+/// `early` has the bytes that were already read from `upstream`.
 async fn relay<C, F>(
     (client, upstream): (C, F),
+    early: &[u8],
     protocol: Protocol,
     expired: impl Future<Output = ()>,
 ) -> io::Result<()>
@@ -73,7 +75,8 @@ where
     F: AsyncRead + AsyncWrite,
 {
     let (mut from_client, mut to_client) = tokio::io::split(client);
-    let (mut from_upstream, mut to_upstream) = tokio::io::split(upstream);
+    let (from_upstream, mut to_upstream) = tokio::io::split(upstream);
+    let mut from_upstream = early.chain(from_upstream);
     let closing = CancellationToken::new();
     let down = Direction::new(protocol, websocket::close_frame_for_client);
     let up = Direction::new(protocol, || {
@@ -217,7 +220,7 @@ mod tests {
         let (upstream, upstream_end) = tokio::io::duplex(1 << 10);
         let (expired, receiver) = oneshot::channel();
         let expiry = async move { drop(receiver.await) };
-        let task = tokio::spawn(relay((client_end, upstream_end), protocol, expiry));
+        let task = tokio::spawn(relay((client_end, upstream_end), &[], protocol, expiry));
         Ends {
             client,
             upstream,

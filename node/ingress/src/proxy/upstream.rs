@@ -15,7 +15,7 @@ pub(crate) mod request;
 pub(crate) mod tcp_connect;
 
 use std::future::poll_fn;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -29,11 +29,12 @@ use self::client_conn::ClientConn;
 use self::error::{ConnectError, SendError, UpstreamError};
 use self::http2_conn::{Http2Pool, Http2Stream};
 use self::request::UpstreamRequest;
-use self::tcp_connect::{CanFailOver, UpstreamSocket};
+use self::tcp_connect::{CanFailOver, UpstreamSocket, open_socket};
 use crate::body::RequestBody;
 use crate::clock;
 use crate::limit;
 use crate::limit::env_limits::Permit;
+use crate::lock;
 use crate::net::lazy_timer::LazyTimer;
 use crate::protocol::interim::InterimQueue;
 use crate::route::request_guard;
@@ -132,7 +133,7 @@ impl Connection {
         dialer: &Dialer,
         can_fail_over: CanFailOver<'_>,
     ) -> Result<Self, ConnectError> {
-        let connect = || UpstreamSocket::connect(upstream, dialer, can_fail_over);
+        let connect = || open_socket(upstream, dialer, can_fail_over);
         if matches!(upstream.protocol, Protocol::Http2 | Protocol::Http2Tls) {
             let stream = Box::pin(upstream.connections.http2.open_stream(connect())).await?;
             return Ok(Self {
@@ -207,7 +208,7 @@ impl Connection {
 impl ConnectionPool {
     /// Drops the connections that have been idle for too long or that the upstream has closed.
     pub(crate) fn close_unused(&self, now: Instant) {
-        let mut idle = self.idle();
+        let mut idle = lock(&self.idle);
         let mut connections = std::mem::take(&mut idle.connections);
         connections.retain(|connection| idle.is_usable(connection, false, now));
         idle.connections = connections;
@@ -217,7 +218,7 @@ impl ConnectionPool {
 
     /// Takes the most recently used connection that can carry a request.
     fn take(&self, use_syscall: bool, now: Instant) -> Option<IdleConnection> {
-        let mut idle = self.idle();
+        let mut idle = lock(&self.idle);
         while let Some(last) = idle.connections.pop() {
             if idle.is_usable(&last, use_syscall, now) {
                 return Some(last);
@@ -227,7 +228,7 @@ impl ConnectionPool {
     }
 
     fn put(&self, conn: Box<ClientConn>, timer: LazyTimer) {
-        let mut idle = self.idle();
+        let mut idle = lock(&self.idle);
         if let Some(announced_timeout) = conn.idle_timeout {
             idle.shorten(announced_timeout * 4 / 5);
         }
@@ -240,15 +241,11 @@ impl ConnectionPool {
             since: clock::now(),
         });
     }
-
-    fn idle(&self) -> MutexGuard<'_, IdleList> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Connections for ConnectionPool {
     fn close_idle(&self) {
-        self.idle().connections.clear();
+        lock(&self.idle).connections.clear();
         self.http2.clear();
     }
 }
@@ -312,11 +309,11 @@ impl Exchange {
         }
     }
 
-    /// Returns the connection after a 101 response. It is only borrowed, so that the exchange stays
+    /// See [`ClientConn::upgraded`]. The connection is only borrowed, so that the exchange stays
     /// alive and the request still counts as in flight at the upstream.
-    pub(crate) fn upgraded(&mut self) -> Option<&mut ClientConn> {
+    pub(crate) fn upgraded(&mut self) -> Option<(&[u8], &mut UpstreamSocket)> {
         match &mut self.connection.inner {
-            Inner::Http1(conn) => Some(conn),
+            Inner::Http1(conn) => Some(conn.upgraded()),
             Inner::Http2(_) => None,
         }
     }
@@ -352,7 +349,7 @@ mod tests {
     async fn put(pool: &ConnectionPool, announced_timeout: Option<Duration>) -> TcpStream {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let local = TcpStream::connect(listener.local_addr().unwrap()).await;
-        let mut conn = ClientConn::new(UpstreamSocket::Plain(fleet_network::Stream::Tcp(
+        let mut conn = ClientConn::new(UpstreamSocket::Left(fleet_network::Stream::Tcp(
             local.unwrap(),
         )));
         conn.idle_timeout = announced_timeout;
@@ -362,7 +359,7 @@ mod tests {
 
     /// Returns whether the newest connection would be reused at this age.
     fn reuses(pool: &ConnectionPool, age_ms: u64) -> bool {
-        let since = pool.idle().connections.last().unwrap().since;
+        let since = lock(&pool.idle).connections.last().unwrap().since;
         let now = since + Duration::from_millis(age_ms);
         pool.take(true, now).is_some()
     }
@@ -373,7 +370,7 @@ mod tests {
         let _open = put(&pool, None).await;
         assert!(reuses(&pool, 3_900));
         drop(put(&pool, None).await);
-        while pool.idle().connections[0].conn.is_idle(true) {
+        while lock(&pool.idle).connections[0].conn.is_idle(true) {
             tokio::task::yield_now().await;
         }
         assert!(!reuses(&pool, 2_900));

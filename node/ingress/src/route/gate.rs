@@ -1,10 +1,12 @@
 //! The requests that wait for one overloaded upstream. [`fleet_admission`] makes the decisions.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use fleet_admission::Ticket;
 use tokio::sync::oneshot;
+
+use crate::lock;
 
 type Queue = fleet_admission::Queue<oneshot::Sender<Option<Ticket>>>;
 
@@ -22,7 +24,7 @@ impl Gate {
 
     /// Makes a change, and then wakes the requests whose wait is over.
     pub(crate) fn update<T>(&self, now_ms: u64, change: impl FnOnce(&mut Queue) -> T) -> T {
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = lock(&self.queue);
         let result = change(&mut queue);
         while let Some((request, ticket)) = queue.pop(now_ms) {
             let _ = request.send(ticket);
@@ -33,16 +35,7 @@ impl Gate {
 
     /// Takes over the limit of an overloaded upstream.
     pub(super) fn inherit(&self, other: &Self) {
-        let window = other
-            .queue
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .window
-            .clone();
-        self.queue
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .window
-            .inherit(&window);
+        let window = lock(&other.queue).window.clone();
+        lock(&self.queue).window.inherit(&window);
     }
 }

@@ -30,7 +30,7 @@ mod metrics;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
@@ -43,6 +43,7 @@ use super::request_guard::{PortRequest, RouteRequest, Selection};
 use super::table::Table;
 use super::upstream::{Connections, Upstream, UpstreamId, UpstreamKey, upstream_key};
 use super::{EnvironmentKey, InvalidRoutes};
+use crate::lock;
 use crate::observe::StatsRegistry;
 
 /// `C` is the connection pool of an upstream.
@@ -66,7 +67,7 @@ type Environments<C> = BTreeMap<EnvironmentKey, Arc<Environment<C>>>;
 type Upstreams<C> = HashMap<UpstreamKey, Arc<Upstream<C>>>;
 
 /// The state that updates and reports use. Routing a request does not need it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct State<C> {
     /// The route version of the current table: the control plane's number for it, called
     /// `generation` in messages. Unlike the epoch, it is the same on all ingresses.
@@ -106,15 +107,6 @@ pub(crate) struct Resolution<C> {
 
 impl<C: Connections> Router<C> {
     pub(crate) fn new() -> Self {
-        let state = State {
-            version: 0,
-            applied_at: None,
-            environments: BTreeMap::new(),
-            upstreams: HashMap::new(),
-            withdrawn: Vec::new(),
-            superseded: Vec::new(),
-            registry: StatsRegistry::default(),
-        };
         let tls = Certificates::new(wire::ServedTls::default());
         Self {
             current: ArcSwap::from_pointee(Table::new(0, [], Arc::new(tls))),
@@ -122,7 +114,7 @@ impl<C: Connections> Router<C> {
             changed: watch::Sender::new(0),
             installed: Notify::new(),
             report_due: Arc::new(Notify::new()),
-            state: Mutex::new(state),
+            state: Mutex::default(),
         }
     }
 
@@ -328,7 +320,7 @@ impl<C: Connections> Router<C> {
     }
 
     fn state(&self) -> MutexGuard<'_, State<C>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

@@ -5,7 +5,7 @@
 //! affect it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use fleet_network::Address;
 use fleet_proto::internal::FrontendLoad;
@@ -16,6 +16,7 @@ use super::gate::Gate;
 use super::load::{Load, Outcome};
 use super::load_balancing::{self, Availability, Candidate};
 use super::outlier::Outlier;
+use crate::lock;
 use crate::observe::RequestStats;
 use crate::shards::Padded;
 
@@ -169,7 +170,7 @@ impl<C: Connections> Upstream<C> {
         match outcome {
             Outcome::Responded { latency, .. } | Outcome::Connected { latency } => {
                 if self.failing.load(Ordering::Relaxed) {
-                    let mut ejection = self.ejection();
+                    let mut ejection = lock(&self.ejection);
                     let sent_ms = now_ms.saturating_sub(latency.as_millis() as u64);
                     if ejection.record_response(sent_ms, now_ms) {
                         self.ejected_until_ms.store(0, Ordering::Relaxed);
@@ -178,7 +179,7 @@ impl<C: Connections> Upstream<C> {
                 }
             }
             Outcome::Failed => {
-                let mut ejection = self.ejection();
+                let mut ejection = lock(&self.ejection);
                 self.failing.store(true, Ordering::Relaxed);
                 if let Some(until_ms) = ejection.record_failure(now_ms) {
                     self.ejected_until_ms.store(until_ms, Ordering::Relaxed);
@@ -219,10 +220,6 @@ impl<C: Connections> Upstream<C> {
     /// Returns true if this was the last request of a withdrawn upstream.
     pub(crate) fn end_request(&self) -> bool {
         self.in_flight.0.fetch_sub(1, Ordering::SeqCst) == 1 && self.is_withdrawn()
-    }
-
-    fn ejection(&self) -> std::sync::MutexGuard<'_, Ejection> {
-        self.ejection.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

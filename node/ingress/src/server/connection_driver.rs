@@ -12,79 +12,65 @@ use crate::clock;
 use crate::lifecycle::{Phase, reached_owned};
 use crate::limit;
 
-/// A connection future and the function that starts its graceful shutdown.
-pub(crate) struct ConnectionDriver<'a, C, F> {
-    connection: Pin<&'a mut C>,
-    close: F,
-}
-
-impl<'a, C: Future, F: FnMut(Pin<&mut C>)> ConnectionDriver<'a, C, F> {
-    /// `close` must make the connection end once its requests have finished.
-    pub(crate) fn new(connection: Pin<&'a mut C>, close: F) -> Self {
-        Self { connection, close }
-    }
-
-    /// Polls the connection to its end. Starts a graceful shutdown when the ingress process reaches
-    /// the shutdown phase `closes_at`, or after the idle timeout.
-    ///
-    /// Returns `None` if the connection is aborted: in [`Phase::Aborting`], or when it is shutting
-    /// down, has no requests, and its client stops reading.
-    pub(crate) async fn drive(
-        mut self,
-        closes_at: Phase,
-        activity: &Activity,
-        phase: watch::Receiver<Phase>,
-    ) -> Option<C::Output> {
-        let mut timer = std::pin::pin!(tokio::time::sleep(activity.idle_timeout));
-        let mut next_phase = std::pin::pin!(reached_owned(phase.clone(), closes_at));
-        let (mut closing, mut last_bytes_written, mut wakers_registered) = (false, None, false);
-        loop {
-            let event = poll_fn(|cx| {
-                if let Poll::Ready(output) =
-                    clock::with_cached_time(|| self.connection.as_mut().poll(cx))
-                {
-                    return Poll::Ready(Event::Ended(output));
+/// Polls the connection to its end. Starts a graceful shutdown when the ingress process reaches
+/// the shutdown phase `closes_at`, or after the idle timeout. For that it calls `close`, which must
+/// make the connection end once its requests have finished.
+///
+/// Returns `None` if the connection is aborted: in [`Phase::Aborting`], or when it is shutting
+/// down, has no requests, and its client stops reading.
+pub(crate) async fn drive<C: Future>(
+    mut connection: Pin<&mut C>,
+    mut close: impl FnMut(Pin<&mut C>),
+    closes_at: Phase,
+    activity: &Activity,
+    phase: watch::Receiver<Phase>,
+) -> Option<C::Output> {
+    let mut timer = std::pin::pin!(tokio::time::sleep(activity.idle_timeout));
+    let mut next_phase = std::pin::pin!(reached_owned(phase.clone(), closes_at));
+    let (mut closing, mut last_bytes_written, mut wakers_registered) = (false, None, false);
+    loop {
+        let event = poll_fn(|cx| {
+            if let Poll::Ready(output) = clock::with_cached_time(|| connection.as_mut().poll(cx)) {
+                return Poll::Ready(Event::Ended(output));
+            }
+            // A connection is polled several times per request. Skip polling the timer and the
+            // phase while neither has fired: their wakers are already registered.
+            if wakers_registered && !timer.is_elapsed() && !phase.has_changed().unwrap_or(true) {
+                return Poll::Pending;
+            }
+            if next_phase.as_mut().poll(cx).is_ready() {
+                return Poll::Ready(if closing { Event::Abort } else { Event::Close });
+            }
+            let timer_event = timer.as_mut().poll(cx).map(|()| Event::Timer);
+            // If the connection used up tokio's cooperative budget, `next_phase` and `timer`
+            // have not registered their wakers and must be polled again.
+            wakers_registered = tokio::task::coop::has_budget_remaining();
+            timer_event
+        });
+        let wait = match event.await {
+            Event::Ended(output) => return Some(output),
+            Event::Close => Duration::ZERO,
+            Event::Abort => return None,
+            Event::Timer if !closing => activity.idle_time_left(),
+            Event::Timer => {
+                let bytes_written = activity.bytes_written_if_idle();
+                if bytes_written.is_some() && last_bytes_written == bytes_written {
+                    return None;
                 }
-                // A connection is polled several times per request. Skip polling the timer and the
-                // phase while neither has fired: their wakers are already registered.
-                if wakers_registered && !timer.is_elapsed() && !phase.has_changed().unwrap_or(true)
-                {
-                    return Poll::Pending;
-                }
-                if next_phase.as_mut().poll(cx).is_ready() {
-                    return Poll::Ready(if closing { Event::Abort } else { Event::Close });
-                }
-                let timer_event = timer.as_mut().poll(cx).map(|()| Event::Timer);
-                // If the connection used up tokio's cooperative budget, `next_phase` and `timer`
-                // have not registered their wakers and must be polled again.
-                wakers_registered = tokio::task::coop::has_budget_remaining();
-                timer_event
-            });
-            let wait = match event.await {
-                Event::Ended(output) => return Some(output),
-                Event::Close => Duration::ZERO,
-                Event::Abort => return None,
-                Event::Timer if !closing => activity.idle_time_left(),
-                Event::Timer => {
-                    let bytes_written = activity.bytes_written_if_idle();
-                    if bytes_written.is_some() && last_bytes_written == bytes_written {
-                        return None;
-                    }
-                    last_bytes_written = bytes_written;
-                    limit::SEND_TIMEOUT
-                }
-            };
-            let wait = if wait.is_zero() {
-                closing = true;
-                next_phase.set(reached_owned(phase.clone(), Phase::Aborting));
-                (self.close)(self.connection.as_mut());
+                last_bytes_written = bytes_written;
                 limit::SEND_TIMEOUT
-            } else {
-                wait
-            };
-            timer.as_mut().reset(tokio::time::Instant::now() + wait);
-            wakers_registered = false;
-        }
+            }
+        };
+        let wait = if wait.is_zero() {
+            closing = true;
+            next_phase.set(reached_owned(phase.clone(), Phase::Aborting));
+            close(connection.as_mut());
+            limit::SEND_TIMEOUT
+        } else {
+            wait
+        };
+        timer.as_mut().reset(tokio::time::Instant::now() + wait);
+        wakers_registered = false;
     }
 }
 
@@ -103,7 +89,6 @@ enum Event<T> {
 mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
-    use std::time::Instant;
 
     use tokio::sync::Notify;
     use tokio::task::coop;
@@ -136,11 +121,15 @@ mod tests {
         // A separate task, so that nothing else wakes it.
         let driver = tokio::spawn(async move {
             let busy_connection = std::pin::pin!(busy_connection);
-            let activity = Activity::new(&Arc::default(), limit::SEND_TIMEOUT, Instant::now());
-            let driver = ConnectionDriver::new(busy_connection, |_| {
-                close_requested.store(true, Ordering::Relaxed)
-            });
-            driver.drive(Phase::Draining, &activity, phase).await
+            let activity = Activity::new(&Arc::default(), limit::SEND_TIMEOUT);
+            drive(
+                busy_connection,
+                |_| close_requested.store(true, Ordering::Relaxed),
+                Phase::Draining,
+                &activity,
+                phase,
+            )
+            .await
         });
         // The runtime wakes a task once after its budget ran out. Then the task sleeps.
         let limit = Duration::from_secs(20);

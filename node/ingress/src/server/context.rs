@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use http::header::UPGRADE;
 use http::{Request, Response, StatusCode, Version};
@@ -10,7 +10,8 @@ use http_body::Body as _;
 
 use super::tls::redirect::Transport;
 use crate::body::RequestBody;
-use crate::clock::now_ms;
+use crate::clock;
+use crate::net::idle::IdleTimer;
 use crate::observe::RequestRecord;
 use crate::protocol::forwarded_headers::Client;
 use crate::protocol::interim::InterimQueue;
@@ -38,14 +39,13 @@ pub(crate) struct ConnectionContext {
 pub(crate) struct Activity {
     /// The number of active requests.
     requests: AtomicU64,
-    /// When the last request ended, in milliseconds since `started`.
-    idle_since_ms: AtomicU64,
+    /// Reset when a request ends.
+    idle: IdleTimer,
     pub(crate) idle_timeout: Duration,
     /// Bytes written to the client.
     written: Arc<AtomicU64>,
     /// The connection closes after the current request.
     closing: AtomicBool,
-    started: Instant,
 }
 
 /// Counts a request as active until its response has been written.
@@ -109,18 +109,13 @@ impl ConnectionContext {
 }
 
 impl Activity {
-    pub(crate) fn new(
-        written: &Arc<AtomicU64>,
-        idle_timeout: Duration,
-        started: Instant,
-    ) -> Arc<Self> {
+    pub(crate) fn new(written: &Arc<AtomicU64>, idle_timeout: Duration) -> Arc<Self> {
         Arc::new(Self {
             requests: AtomicU64::new(0),
-            idle_since_ms: AtomicU64::new(now_ms(started)),
+            idle: IdleTimer::new(),
             idle_timeout,
             written: Arc::clone(written),
             closing: AtomicBool::new(false),
-            started,
         })
     }
 
@@ -129,10 +124,8 @@ impl Activity {
         if self.requests.load(Ordering::Relaxed) > 0 {
             return self.idle_timeout;
         }
-        let idle_since = self.idle_since_ms.load(Ordering::Relaxed);
-        let idle = now_ms(self.started).saturating_sub(idle_since);
-        self.idle_timeout
-            .saturating_sub(Duration::from_millis(idle))
+        let idle = clock::now().duration_since(self.idle.last_activity());
+        self.idle_timeout.saturating_sub(idle)
     }
 
     /// Returns the number of bytes written so far, or `None` while a request is active.
@@ -160,8 +153,7 @@ impl ActiveRequest {
 
 impl Drop for ActiveRequest {
     fn drop(&mut self) {
-        let now_ms = now_ms(self.0.started);
-        self.0.idle_since_ms.store(now_ms, Ordering::Relaxed);
+        self.0.idle.reset();
         self.0.requests.fetch_sub(1, Ordering::Relaxed);
     }
 }

@@ -17,27 +17,14 @@ use tokio::{
     sync::Semaphore,
     time::{sleep, timeout},
 };
-use tokio_util::task::AbortOnDropHandle;
 
-use crate::lifecycle::{Phase, reached_owned};
 use crate::proxy::Proxy;
 
 const MAX_CONNECTIONS: usize = 128;
 /// A predecessor has the address until it drains.
 const BIND_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Serves until the process begins to drain.
-pub(crate) fn spawn(address: SocketAddr, proxy: &Arc<Proxy>) -> AbortOnDropHandle<()> {
-    let (serve, draining) = (
-        serve(address, proxy.clone()),
-        reached_owned(proxy.lifecycle.watch(), Phase::Draining),
-    );
-    AbortOnDropHandle::new(tokio::spawn(async {
-        futures::future::select(Box::pin(serve), Box::pin(draining)).await;
-    }))
-}
-
-async fn serve(address: SocketAddr, proxy: Arc<Proxy>) {
+pub(crate) async fn serve(address: SocketAddr, proxy: Arc<Proxy>) {
     for attempt in 0_u64.. {
         if let (Err(error), 20) = (listen(address, &proxy).await, attempt) {
             tracing::error!(%error, %address, "cannot listen on dns_listen; retrying");

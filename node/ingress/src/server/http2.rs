@@ -17,8 +17,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use self::window::Window;
-use self::write_coalescer::{CoalescingConnection, WriteCoalescer, coalesce};
-use super::connection_driver::ConnectionDriver;
+use self::write_coalescer::{WriteCoalescer, coalesce};
+use super::connection_driver::drive;
 use super::context::ConnectionContext;
 use super::validating_stream::ValidatingStream;
 use crate::body::http2_reader::Http2Counters;
@@ -45,13 +45,15 @@ pub(crate) async fn serve(
         Arc::clone(&counters),
     ));
     let connection = std::pin::pin!(accept_streams(io, context, &counters));
-    let coalescing_connection = std::pin::pin!(CoalescingConnection::new(
+    let activity = &context.activity;
+    let connection = std::pin::pin!(flush_handle.flush_after_polls(connection, activity));
+    let serve_to_end = drive(
         connection,
-        flush_handle,
-        &context.activity
-    ));
-    let driver = ConnectionDriver::new(coalescing_connection, |_| context.activity.close());
-    let serve_to_end = driver.drive(Phase::Draining, &context.activity, phase);
+        |_| activity.close(),
+        Phase::Draining,
+        activity,
+        phase,
+    );
     serve_to_end
         .await
         .unwrap_or(Ok(()))

@@ -4,10 +4,12 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use fleet_trust::WebStream;
+use rustls::HandshakeKind;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::TaskTracker;
 
-use super::connection_driver::ConnectionDriver;
+use super::connection_driver::drive;
 use super::context::{Activity, ConnectionContext};
 use super::http1::{hyper_conn, server_conn};
 use super::http2;
@@ -19,10 +21,9 @@ use crate::lifecycle::{Phase, reached};
 use crate::limit;
 use crate::limit::connection_limits::{ConnectionLimiter, PerIpLimits};
 use crate::limit::slots::{Slot, Slots};
-use crate::net::client_stream::ClientStream;
+use crate::net::client_stream::{ClientStream, tls_version};
 use crate::net::listener;
 use crate::net::write_timeout::WriteTimeout;
-use crate::observe::HandshakeResult;
 use crate::protocol::forwarded_headers::Client;
 use crate::protocol::proxy_protocol::{self, ProxyHeader};
 use crate::protocol::x_forwarded_for::TrustedProxies;
@@ -180,7 +181,7 @@ impl Server {
         let (Some((stream, transport)), ip_permit) = established? else {
             return Ok(());
         };
-        let tls = stream.tls();
+        let tls = tls_version(&stream);
         let mut stream = WriteTimeout::new(stream, self.proxy.timeouts.send)
             .with_permits((Some(slot), ip_permit));
         // Trusted proxies get a longer time for the first request, because they open connections in
@@ -200,7 +201,7 @@ impl Server {
         let Some((protocol, first)) = result.unwrap_or(Ok(None))? else {
             return Ok(());
         };
-        let activity = Activity::new(stream.written(), idle, self.proxy.started);
+        let activity = Activity::new(stream.written(), idle);
         let context = Arc::new(ConnectionContext {
             proxy: Arc::clone(&self.proxy),
             trusted_proxies: Arc::clone(&self.trusted),
@@ -216,8 +217,14 @@ impl Server {
         // Serve requests without hyper (the fast path) until one needs hyper, which then keeps the
         // connection.
         let fast_path = std::pin::pin!(server_conn::serve(stream, first, &context));
-        let fast_path = ConnectionDriver::new(fast_path, |_| context.activity.close());
-        let fast_path = fast_path.drive(Phase::ClosingIdle, &context.activity, phase.clone());
+        let activity = &context.activity;
+        let fast_path = drive(
+            fast_path,
+            |_| activity.close(),
+            Phase::ClosingIdle,
+            activity,
+            phase.clone(),
+        );
         match fast_path.await.transpose()?.flatten() {
             Some((stream, first)) => {
                 Box::pin(hyper_conn::serve(stream, first, &context, phase)).await
@@ -281,26 +288,33 @@ impl Server {
     ) -> std::io::Result<Option<(ClientStream, Transport)>> {
         match kind {
             ListenerKind::Plain { https } => {
-                Ok(Some((ClientStream::Plain(tcp), Transport::Plain { https })))
+                Ok(Some((ClientStream::Left(tcp), Transport::Plain { https })))
             }
             ListenerKind::Tls(handshaker) => {
                 let client = self.untrusted(origin.address.ip());
                 let result = Box::pin(handshaker.accept(client, tcp)).await;
-                self.proxy.observer.counters.count_handshake(match &result {
-                    Ok(Some(stream)) if stream.is_resumed() => HandshakeResult::Resumed,
-                    Ok(_) => HandshakeResult::Full,
-                    Err(_) => HandshakeResult::Failed,
-                });
+                let counters = &self.proxy.observer.counters;
+                match &result {
+                    Ok(Some(stream)) if is_resumed(stream) => {
+                        counters.resumed_handshakes.increment()
+                    }
+                    Ok(_) => counters.full_handshakes.increment(),
+                    Err(_) => counters.failed_handshakes.increment(),
+                }
                 Ok(result?.map(|stream| {
                     let transport = match origin.trusted {
                         true => Transport::TrustedTls,
-                        false => Transport::tls(stream.server_name()),
+                        false => Transport::tls(stream.get_ref().1.server_name()),
                     };
-                    (ClientStream::Tls(Box::new(stream)), transport)
+                    (ClientStream::Right(Box::new(stream)), transport)
                 }))
             }
         }
     }
+}
+
+fn is_resumed(stream: &WebStream) -> bool {
+    stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed)
 }
 
 /// Returns whether a connection ended because of invalid HTTP.

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::RangeInclusive;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fleet_proto::internal::{ListenError, ListenPort};
@@ -24,6 +24,7 @@ use crate::config::Settings;
 use crate::limit;
 use crate::limit::quota::Quota;
 use crate::limit::slots::Slots;
+use crate::lock;
 use crate::net::listener;
 use crate::observe::{PortMetrics, PortStats};
 use crate::proxy::Proxy;
@@ -135,7 +136,9 @@ impl BalancerListeners {
 
     async fn run(self: Arc<Self>, takeover_listener: Option<UnixListener>) {
         loop {
-            let retry = self.ports().values().any(|port| port.listener.is_err());
+            let retry = lock(&self.ports)
+                .values()
+                .any(|port| port.listener.is_err());
             tokio::select! {
                 () = self.proxy.router.installed() => {}
                 () = tokio::time::sleep(RETRY_INTERVAL), if retry => {}
@@ -153,7 +156,7 @@ impl BalancerListeners {
     pub(crate) async fn stop(&self, task: AbortOnDropHandle<()>) {
         task.abort();
         let _ = task.await;
-        let ports = std::mem::take(&mut *self.ports());
+        let ports = std::mem::take(&mut *lock(&self.ports));
         for listener in ports.into_values().flat_map(|port| port.listener) {
             listener.task.abort();
             let _ = listener.task.await;
@@ -162,7 +165,7 @@ impl BalancerListeners {
 
     async fn hand_over(&self, successor: UnixStream) {
         let socket = |port: &Port| Some(Arc::clone(&port.listener.as_ref().ok()?.socket));
-        let sockets: Vec<_> = self.ports().values().filter_map(socket).collect();
+        let sockets: Vec<_> = lock(&self.ports).values().filter_map(socket).collect();
         if let Err(error) = takeover::send(successor, &sockets).await {
             tracing::warn!(%error, "failed to pass the ports of balancers to another process");
         }
@@ -170,7 +173,7 @@ impl BalancerListeners {
 
     fn reconcile(&self, mut inherited: HashMap<ListenPort, OwnedFd>) {
         let table = self.proxy.router.current.load();
-        let mut ports = self.ports();
+        let mut ports = lock(&self.ports);
         ports.retain(|port, _| table.ports.contains_key(port));
         for &port in table.ports.keys() {
             // `None` for a new port, `Some(None)` for an open one, and `Some(Some(_))` if the last
@@ -249,7 +252,7 @@ impl BalancerListeners {
             let port = Some(*port);
             Some(ListenError { port, message })
         };
-        self.ports().iter().filter_map(error).collect()
+        lock(&self.ports).iter().filter_map(error).collect()
     }
 
     pub(crate) fn metrics(&self) -> Vec<PortMetrics> {
@@ -269,13 +272,9 @@ impl BalancerListeners {
                 stats: Arc::clone(&state.stats),
             })
         };
-        let mut all: Vec<_> = self.ports().iter().filter_map(metrics).collect();
+        let mut all: Vec<_> = lock(&self.ports).iter().filter_map(metrics).collect();
         all.sort_by(|a, b| a.labels.cmp(&b.labels));
         all
-    }
-
-    fn ports(&self) -> MutexGuard<'_, HashMap<ListenPort, Port>> {
-        self.ports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

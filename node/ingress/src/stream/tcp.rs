@@ -155,7 +155,7 @@ async fn attempt(
             forwarder.record(guard, Outcome::Connected { latency });
             // `tcp_connect` sets a short keepalive idle time, which suits HTTP. Lengthen it,
             // because there can be thousands of idle connections here.
-            let _ = sockopt::set_tcp_keepidle(upstream.tcp(), limit::CLIENT_KEEPALIVE_IDLE);
+            let _ = sockopt::set_tcp_keepidle(upstream.tcp(), limit::CLIENT_KEEPALIVE.idle);
             Some(upstream)
         }
         Err(error) => {

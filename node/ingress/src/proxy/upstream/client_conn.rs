@@ -16,15 +16,14 @@ use http::response::Parts;
 use http::{HeaderMap, HeaderName, Method, StatusCode};
 use http_body::{Frame, SizeHint};
 use rustix::net::sockopt;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::io::poll_read_buf;
 
 use super::error::UpstreamError;
 use super::request::UpstreamRequest;
-use super::tcp_connect::UpstreamSocket;
+use super::tcp_connect::{UpstreamSocket, transport};
 use crate::body::{BodyError, RequestBody};
 use crate::limit;
-use crate::protocol::headers::{is_allowed_trailer, parse_length};
+use crate::protocol::headers::{elements, is_allowed_trailer, parse_length};
 use crate::protocol::http1::chunked::{ChunkedDecoder, Decoded};
 use crate::protocol::http1::head::{self, Head, Length, MalformedResponse, write_field};
 use crate::protocol::http1::message_writer::{MessageWriter, WriteError};
@@ -85,10 +84,10 @@ impl ClientConn {
     /// Returns whether the connection is still open and has received nothing since the last
     /// response. `use_syscall` uses a system call instead of the runtime's cached readiness.
     pub(crate) fn is_idle(&self, use_syscall: bool) -> bool {
-        if matches!(&self.socket, UpstreamSocket::Tls(tls) if tls.has_buffered_input()) {
+        if matches!(&self.socket, UpstreamSocket::Right(tls) if tls.has_buffered_input()) {
             return false;
         }
-        self.socket.stream().is_idle(use_syscall)
+        transport(&self.socket).is_idle(use_syscall)
     }
 
     /// Starts a request. [`ClientConn::poll_head`] sends it.
@@ -212,9 +211,14 @@ impl ClientConn {
     pub(crate) fn set_tcp_user_timeout(&self, timeout: Option<Duration>) {
         let millis = timeout.map_or(0, |timeout| timeout.as_millis());
         let millis = u32::try_from(millis).unwrap_or(u32::MAX);
-        if let Err(error) = sockopt::set_tcp_user_timeout(self.socket.stream().tcp(), millis) {
+        if let Err(error) = sockopt::set_tcp_user_timeout(transport(&self.socket).tcp(), millis) {
             tracing::debug!(%error, "failed to set the TCP user timeout");
         }
+    }
+
+    /// Returns the bytes that have arrived together with a 101 response, and the socket for the rest.
+    pub(crate) fn upgraded(&mut self) -> (&[u8], &mut UpstreamSocket) {
+        (&self.unread, &mut self.socket)
     }
 
     /// Sends as much of the request as possible without waiting.
@@ -263,7 +267,7 @@ impl ClientConn {
     /// minute on the side that closes first: with one connection per HEAD request, a busy upstream
     /// would exhaust the ports. No data is lost, because everything has been sent.
     fn reset_when_dropped(&self) {
-        if let Stream::Tcp(tcp) = self.socket.stream()
+        if let Stream::Tcp(tcp) = transport(&self.socket)
             && let Err(error) = sockopt::set_socket_linger(tcp, Some(Duration::ZERO))
         {
             tracing::debug!(%error, "failed to set SO_LINGER on an upstream connection");
@@ -322,47 +326,10 @@ fn write_head(into: &mut BytesMut, outgoing: &UpstreamRequest<'_>, chunked: bool
 /// of HTTP/1.1 clients with forbidden trailers are rejected elsewhere, but not those of HTTP/2
 /// clients.
 fn announced_trailers(headers: &HeaderMap) -> Vec<HeaderName> {
-    let lists = headers.get_all(TRAILER).iter();
-    let names = lists.flat_map(|list| list.as_bytes().split(|byte| *byte == b','));
-    let names = names.filter_map(|name| HeaderName::from_bytes(name.trim_ascii()).ok());
-    names
+    elements(headers, TRAILER)
+        .filter_map(|name| HeaderName::from_bytes(name).ok())
         .filter(|name| is_allowed_trailer(name.as_str()))
         .collect()
-}
-
-/// The raw byte stream after a protocol upgrade.
-impl AsyncRead for ClientConn {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        into: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
-        if this.unread.is_empty() {
-            return Pin::new(&mut this.socket).poll_read(cx, into);
-        }
-        let step = this.unread.len().min(into.remaining());
-        into.put_slice(&this.unread.split_to(step));
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl AsyncWrite for ClientConn {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().socket).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().socket).poll_flush(cx)
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().socket).poll_shutdown(cx)
-    }
 }
 
 #[cfg(test)]
@@ -393,7 +360,7 @@ mod tests {
         });
         let local = local.unwrap();
         let client = Client::new(local.local_addr().unwrap(), 80, "http");
-        let mut conn = ClientConn::new(UpstreamSocket::Plain(Stream::Tcp(local)));
+        let mut conn = ClientConn::new(UpstreamSocket::Left(Stream::Tcp(local)));
         let (path, host) = ("/".parse().unwrap(), "a.test".parse().unwrap());
         let outgoing = UpstreamRequest {
             method: Method::GET,

@@ -9,7 +9,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -24,14 +24,15 @@ use hyper::client::conn::TrySendError;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use rustix::net::sockopt;
-use tokio::task::AbortHandle;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::error::{ConnectError, SendError, UpstreamError};
 use super::http2_upload::{Upload, UploadExecutor};
 use super::request::UpstreamRequest;
-use super::tcp_connect::UpstreamSocket;
+use super::tcp_connect::{UpstreamSocket, transport};
 use crate::body::RequestBody;
 use crate::limit;
+use crate::lock;
 
 /// The HTTP/2 connections to one upstream.
 #[derive(Debug, Default)]
@@ -49,7 +50,7 @@ pub(crate) struct Http2Pool {
 struct Http2Conn {
     sender: SendRequest<Upload>,
     scheme: Scheme,
-    task: AbortHandle,
+    _task: AbortOnDropHandle<()>,
     /// From the upstream's latest SETTINGS frame, capped by the ingress's own limit.
     max_streams: Arc<AtomicUsize>,
     /// The requests in flight.
@@ -103,7 +104,7 @@ impl Http2Pool {
         match async { Http2Conn::open(connect.await?).await }.await {
             Ok(connection) => {
                 let stream = Http2Stream::new(&connection);
-                self.connections().push(connection);
+                lock(&self.connections).push(connection);
                 Ok(stream)
             }
             Err(error) => {
@@ -118,42 +119,37 @@ impl Http2Pool {
 
     /// Drops connections that are closed or have been idle for `idle_timeout`.
     pub(crate) fn close_unused(&self, now: Instant, idle_timeout: Duration) {
-        self.connections().retain(|connection| {
+        lock(&self.connections).retain(|connection| {
             connection.is_open() && !connection.is_idle_for(now, idle_timeout)
         });
     }
 
     /// Drops all connections. Requests in flight on them still finish.
     pub(crate) fn clear(&self) {
-        self.connections().clear();
+        lock(&self.connections).clear();
     }
 
     fn existing_stream(&self) -> Option<Http2Stream> {
-        let mut open = self.connections();
+        let mut open = lock(&self.connections);
         open.retain(|connection| connection.is_open());
         // Prefer the fullest connection, so that surplus connections become idle.
         let available = open.iter().filter(|connection| connection.has_capacity());
         let fullest = available.max_by_key(|c| c.requests.load(Ordering::Relaxed))?;
         Some(Http2Stream::new(fullest))
     }
-
-    fn connections(&self) -> MutexGuard<'_, Vec<Arc<Http2Conn>>> {
-        self.connections
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Http2Conn {
     async fn open(stream: UpstreamSocket) -> Result<Arc<Self>, ConnectError> {
         let scheme = match stream {
-            UpstreamSocket::Plain(_) => Scheme::HTTP,
-            UpstreamSocket::Tls(_) => Scheme::HTTPS,
+            UpstreamSocket::Left(_) => Scheme::HTTP,
+            UpstreamSocket::Right(_) => Scheme::HTTPS,
         };
         // Without a timeout, new requests would use a dead connection until TCP gives up.
         let timeout = limit::HTTP2_TCP_USER_TIMEOUT.as_millis();
         let timeout = u32::try_from(timeout).unwrap_or(u32::MAX);
-        sockopt::set_tcp_user_timeout(stream.stream().tcp(), timeout).map_err(io::Error::from)?;
+        sockopt::set_tcp_user_timeout(transport(&stream).tcp(), timeout)
+            .map_err(io::Error::from)?;
         // No pings, because gRPC servers close connections that send too many. TCP keepalive
         // detects a dead machine.
         let (sender, connection) = http2::Builder::new(UploadExecutor)
@@ -181,7 +177,7 @@ impl Http2Conn {
         Ok(Arc::new(Self {
             sender,
             scheme,
-            task: task.abort_handle(),
+            _task: AbortOnDropHandle::new(task),
             max_streams,
             requests: AtomicUsize::new(0),
             used: AtomicBool::new(false),
@@ -199,20 +195,8 @@ impl Http2Conn {
     }
 
     fn is_idle_for(&self, now: Instant, idle_timeout: Duration) -> bool {
-        let since = *self.idle_since();
+        let since = *lock(&self.idle_since);
         self.requests.load(Ordering::Relaxed) == 0 && now.duration_since(since) >= idle_timeout
-    }
-
-    fn idle_since(&self) -> MutexGuard<'_, Instant> {
-        self.idle_since
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Drop for Http2Conn {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 
@@ -328,7 +312,7 @@ impl Drop for Http2Stream {
             self.upload.cancel();
         }
         if self.connection.requests.fetch_sub(1, Ordering::Relaxed) == 1 {
-            *self.connection.idle_since() = Instant::now();
+            *lock(&self.connection.idle_since) = Instant::now();
         }
     }
 }

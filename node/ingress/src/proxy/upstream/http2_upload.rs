@@ -11,7 +11,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -23,6 +23,7 @@ use hyper::rt::Executor;
 use crate::body::buffering::Buffered;
 use crate::body::{BodyError, RequestBody};
 use crate::limit;
+use crate::lock;
 
 tokio::task_local! {
     /// The body that hyper polled last. The next task that hyper spawns belongs to it.
@@ -99,8 +100,7 @@ impl Upload {
     }
 
     fn state(&self) -> Option<MutexGuard<'_, State>> {
-        let state = self.0.as_ref()?.state.lock();
-        Some(state.unwrap_or_else(PoisonError::into_inner))
+        Some(lock(&self.0.as_ref()?.state))
     }
 }
 

@@ -15,11 +15,11 @@ use fleet_network::{Dialer, Stream};
 use fleet_proto::internal::backend::Protocol;
 use fleet_trust::AppStream;
 use tokio::time::timeout;
+use tokio_util::either::Either;
 
 use super::ConnectionPool;
 use super::error::ConnectError;
 use crate::limit;
-use crate::net::maybe_tls::MaybeTls;
 use crate::route::upstream::Upstream;
 
 /// Without a TCP user timeout, a connection fails after half a minute of unanswered probes.
@@ -32,33 +32,33 @@ pub(crate) const KEEPALIVE: Keepalive = Keepalive {
 /// Returns whether the caller can try another upstream now. If so, this attempt ends.
 pub(crate) type CanFailOver<'a> = &'a (dyn Fn() -> bool + Sync);
 
-pub(crate) type UpstreamSocket = MaybeTls<AppStream<Stream>, Stream>;
+/// A plain stream, or one with TLS.
+pub(crate) type UpstreamSocket = Either<Stream, Box<AppStream<Stream>>>;
 
-impl UpstreamSocket {
-    /// Connects, and performs the TLS handshake if the upstream's protocol has one.
-    pub(crate) async fn connect(
-        upstream: &Upstream<ConnectionPool>,
-        dialer: &Dialer,
-        can_fail_over: CanFailOver<'_>,
-    ) -> Result<Self, ConnectError> {
-        let stream = connect(upstream, dialer, can_fail_over).await?;
-        let protocol = upstream.protocol;
-        if !matches!(protocol, Protocol::Http1Tls | Protocol::Http2Tls) {
-            return Ok(Self::Plain(stream));
-        }
-        let address = upstream.address.to_string();
-        let handshake = AppStream::connect(stream, &address, protocol == Protocol::Http2Tls);
-        // Boxed, so that the TLS state does not enlarge the future of plain connections.
-        let handshake = Box::pin(handshake);
-        let stream = timeout(limit::UPSTREAM_HANDSHAKE_TIMEOUT, handshake).await??;
-        Ok(Self::Tls(Box::new(stream)))
+/// Connects, and performs the TLS handshake if the upstream's protocol has one.
+pub(crate) async fn open_socket(
+    upstream: &Upstream<ConnectionPool>,
+    dialer: &Dialer,
+    can_fail_over: CanFailOver<'_>,
+) -> Result<UpstreamSocket, ConnectError> {
+    let stream = connect(upstream, dialer, can_fail_over).await?;
+    let protocol = upstream.protocol;
+    if !matches!(protocol, Protocol::Http1Tls | Protocol::Http2Tls) {
+        return Ok(Either::Left(stream));
     }
+    let address = upstream.address.to_string();
+    let handshake = AppStream::connect(stream, &address, protocol == Protocol::Http2Tls);
+    // Boxed, so that the TLS state does not enlarge the future of plain connections.
+    let handshake = Box::pin(handshake);
+    let stream = timeout(limit::UPSTREAM_HANDSHAKE_TIMEOUT, handshake).await??;
+    Ok(Either::Right(Box::new(stream)))
+}
 
-    pub(crate) fn stream(&self) -> &Stream {
-        match self {
-            Self::Plain(stream) => stream,
-            Self::Tls(tls) => tls.inner(),
-        }
+/// Returns the stream below TLS.
+pub(crate) fn transport(socket: &UpstreamSocket) -> &Stream {
+    match socket {
+        Either::Left(stream) => stream,
+        Either::Right(tls) => tls.inner(),
     }
 }
 

@@ -4,11 +4,13 @@
 //! contact any ingress.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use fleet_proto::internal as wire;
 use fleet_trust::Identity;
 use http::{Method, Uri};
+
+use crate::lock;
 
 /// Requests for unknown tokens below this path are forwarded to the app, which may run its own ACME
 /// client.
@@ -61,10 +63,7 @@ impl AcmeChallenges {
     /// Returns the TLS-ALPN-01 certificate for a normalised host.
     pub(crate) fn identity(&self, host: &str) -> Option<Identity> {
         let key_authorisation = self.tls_alpn_01.get(host)?;
-        let mut certificates = self
-            .certificates
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut certificates = lock(&self.certificates);
         if let Some(identity) = certificates.get(host) {
             return Some(identity.clone());
         }

@@ -3,11 +3,13 @@
 //! The CA's own certificate is self-signed, which gives these certificates their name.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, SystemTime};
 
 use fleet_proto::internal as wire;
 use fleet_trust::{AuthorityError, Identity, SelfSignedIssuer};
+
+use crate::lock;
 
 /// Bounds the cache, because a wildcard matches any number of hosts. Signing again costs about as
 /// much as a handshake.
@@ -42,7 +44,7 @@ impl SelfSignedCache {
 
     fn identity_at(&self, host: Option<&str>, clock: impl Fn() -> SystemTime) -> Option<Identity> {
         let host = host.map(str::to_owned);
-        let mut issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut issued = lock(&self.issued);
         // A cached certificate is reused only if its age is between zero and `RENEW_AFTER`, because
         // the wall clock can jump in either direction.
         let now = clock();

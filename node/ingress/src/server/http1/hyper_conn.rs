@@ -23,7 +23,7 @@ use crate::net::write_timeout::WriteTimeout;
 use crate::protocol::interim::InterimQueue;
 use crate::proxy::forward::set_connection_close;
 use crate::proxy::response_body::TrackedBody;
-use crate::server::connection_driver::ConnectionDriver;
+use crate::server::connection_driver::drive;
 use crate::server::context::{ActiveRequest, ConnectionContext};
 use crate::server::validating_stream::ValidatingStream;
 
@@ -44,8 +44,13 @@ pub(crate) async fn serve(
         .max_buf_size(limit::MAX_HEAD_BYTES);
     let connection = builder.serve_connection(io, service(context, interim));
     let connection = std::pin::pin!(connection.with_upgrades());
-    let driver = ConnectionDriver::new(connection, |c| c.graceful_shutdown());
-    let serve_to_end = driver.drive(Phase::ClosingIdle, &context.activity, phase);
+    let serve_to_end = drive(
+        connection,
+        |connection| connection.graceful_shutdown(),
+        Phase::ClosingIdle,
+        &context.activity,
+        phase,
+    );
     serve_to_end
         .await
         .unwrap_or(Ok(()))

@@ -4,13 +4,15 @@
 //! small response. So writes are buffered, and the connection task yields to its ready streams
 //! first. Their responses are then sent together.
 
+use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::lock;
 use crate::server::context::Activity;
 
 /// Once the buffer has this size (a few full frames), the next write flushes it first.
@@ -18,25 +20,14 @@ const MAX_BUFFERED: usize = 32 << 10;
 /// The buffer capacity that an idle connection keeps.
 const IDLE_CAPACITY: usize = 8 << 10;
 
-/// The client socket as h2 sees it. It buffers all writes.
+/// The client socket as h2 sees it. It buffers all writes. The lock is never contended, because only
+/// one task uses it.
 #[derive(Debug)]
 pub(crate) struct WriteCoalescer<S>(Arc<Mutex<Shared<S>>>);
 
 /// Flushes the buffer of a [`WriteCoalescer`].
 #[derive(Debug)]
 pub(crate) struct FlushHandle<S>(Arc<Mutex<Shared<S>>>);
-
-/// Wraps h2's connection future, and flushes the buffer after each poll.
-#[derive(Debug)]
-pub(crate) struct CoalescingConnection<'a, C: Future, S> {
-    pub(crate) connection: Pin<&'a mut C>,
-    flush_handle: FlushHandle<S>,
-    activity: &'a Activity,
-    /// The task has already yielded since it was woken.
-    yielded: bool,
-    /// The connection's result, which is held back until the buffer is flushed.
-    output: Option<C::Output>,
-}
 
 #[derive(Debug)]
 struct Shared<S> {
@@ -62,61 +53,41 @@ pub(crate) fn coalesce<S>(stream: S) -> (WriteCoalescer<S>, FlushHandle<S>) {
     (WriteCoalescer(Arc::clone(&shared)), FlushHandle(shared))
 }
 
-impl<'a, C: Future, S> CoalescingConnection<'a, C, S> {
-    /// `connection` must write to the [`WriteCoalescer`] that belongs to `flush_handle`.
-    pub(crate) fn new(
-        connection: Pin<&'a mut C>,
-        flush_handle: FlushHandle<S>,
-        activity: &'a Activity,
-    ) -> Self {
-        Self {
-            connection,
-            flush_handle,
-            activity,
-            yielded: false,
-            output: None,
-        }
-    }
-}
-
-fn lock<S>(shared: &Mutex<Shared<S>>) -> MutexGuard<'_, Shared<S>> {
-    // The lock is never contended, because only one task uses it.
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-impl<C: Future, S: AsyncWrite + Unpin> Future for CoalescingConnection<'_, C, S>
-where
-    C::Output: Unpin,
-{
-    type Output = C::Output;
-
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<C::Output> {
-        let this = self.get_mut();
-        if this.output.is_none() {
-            // Yield once, so that the streams can produce their data first: tokio queues a task
-            // that wakes itself behind all other ready tasks. Without active requests, there is
-            // nothing to yield to.
-            let idle = this.activity.bytes_written_if_idle().is_some();
-            if !idle && !std::mem::replace(&mut this.yielded, true) {
-                cx.waker().wake_by_ref();
-                return Poll::Pending;
+impl<S: AsyncWrite + Unpin> FlushHandle<S> {
+    /// Runs h2's `connection`, which must write to the [`WriteCoalescer`] of this handle, and flushes
+    /// the buffer after each poll. The result is held back until the buffer is flushed.
+    pub(crate) fn flush_after_polls<C: Future>(
+        self,
+        mut connection: Pin<&mut C>,
+        activity: &Activity,
+    ) -> impl Future<Output = C::Output> {
+        let (mut yielded, mut output) = (false, None);
+        poll_fn(move |cx| {
+            if output.is_none() {
+                // Yield once, so that the streams can produce their data first: tokio queues a task
+                // that wakes itself behind all other ready tasks. Without active requests, there is
+                // nothing to yield to.
+                let idle = activity.bytes_written_if_idle().is_some();
+                if !idle && !std::mem::replace(&mut yielded, true) {
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
+                yielded = false;
+                if let Poll::Ready(result) = connection.as_mut().poll(cx) {
+                    output = Some(result);
+                }
             }
-            this.yielded = false;
-            if let Poll::Ready(output) = this.connection.as_mut().poll(cx) {
-                this.output = Some(output);
+            let mut shared = lock(&self.0);
+            match ready!(shared.poll_send(cx)) {
+                Err(error) if output.is_none() => {
+                    // h2 gets the error at its next write or flush, which happens in every poll.
+                    shared.write_error = Some(error);
+                    cx.waker().wake_by_ref();
+                    Poll::Pending
+                }
+                _ => output.take().map_or(Poll::Pending, Poll::Ready),
             }
-        }
-        let mut shared = lock(&this.flush_handle.0);
-        match shared.poll_send(cx) {
-            Poll::Ready(Err(error)) if this.output.is_none() => {
-                // h2 gets the error at its next write or flush, which happens in every poll.
-                shared.write_error = Some(error);
-                cx.waker().wake_by_ref();
-                Poll::Pending
-            }
-            Poll::Ready(_) => this.output.take().map_or(Poll::Pending, Poll::Ready),
-            Poll::Pending => Poll::Pending,
-        }
+        })
     }
 }
 
@@ -202,7 +173,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteCoalescer<S> {
 
 #[cfg(test)]
 mod tests {
-    use std::future::poll_fn;
     use std::sync::atomic::{AtomicUsize, Ordering};
     use std::time::Duration;
 
@@ -243,11 +213,7 @@ mod tests {
     }
 
     fn idle() -> Arc<Activity> {
-        Activity::new(
-            &Arc::default(),
-            Duration::from_secs(75),
-            std::time::Instant::now(),
-        )
+        Activity::new(&Arc::default(), Duration::from_secs(75))
     }
 
     fn pair(capacity: usize) -> Pair {
@@ -280,7 +246,7 @@ mod tests {
                 coalescer.flush().await.unwrap();
             }
         });
-        CoalescingConnection::new(connection, flush_handle, &idle()).await;
+        flush_handle.flush_after_polls(connection, &idle()).await;
         assert_eq!(writes.load(Ordering::SeqCst), 1);
         let mut read = [0; 600];
         client.read_exact(&mut read).await.unwrap();
@@ -306,7 +272,9 @@ mod tests {
             coalescer.shutdown().await.unwrap();
         };
         let driver = tokio::spawn(async move {
-            CoalescingConnection::new(std::pin::pin!(connection), flush_handle, &idle()).await;
+            flush_handle
+                .flush_after_polls(std::pin::pin!(connection), &idle())
+                .await;
         });
         // The runtime has one thread, so no more progress means that the writer waits for the
         // client.
@@ -347,7 +315,7 @@ mod tests {
         });
         let output = tokio::time::timeout(
             Duration::from_secs(20),
-            CoalescingConnection::new(connection, flush_handle, &idle()),
+            flush_handle.flush_after_polls(connection, &idle()),
         )
         .await;
         let error = output.expect("the task was not woken").unwrap_err();

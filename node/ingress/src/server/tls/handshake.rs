@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fleet_trust::{PendingConnections, WebAcceptor, WebStream};
+use fleet_trust::{ACME_TLS_1, PendingConnections, WebAcceptor, WebStream};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -43,7 +43,8 @@ impl Handshaker {
         tcp: TcpStream,
     ) -> io::Result<Option<WebStream>> {
         let mut stream = self.accept_within(client, tcp, HANDSHAKE_TIMEOUT).await?;
-        if !stream.is_acme_challenge() {
+        // No data may follow the handshake of a challenge (RFC 8737, section 3).
+        if stream.get_ref().1.alpn_protocol() != Some(ACME_TLS_1) {
             return Ok(Some(stream));
         }
         stream.shutdown().await?;

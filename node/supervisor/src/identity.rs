@@ -74,6 +74,17 @@ mod tests {
 
     #[test]
     fn a_name_full_of_parentheses_does_not_shift_the_fields() {
+        let text = "7 (a) R 1) S 42 7 7 0 -1 4194560 1 0 0 0 11 22 0 0 20 0 1 0 9876 1000 44 \
+                    18446744073709551615 1 1 0 0 0 0 0 0 0 0 0 0 17 0 0 0 0 0 0 0 0 0 0 0 0 0 0\n";
+        let stat = Stat::from_read(text.as_bytes()).unwrap();
+        assert_eq!((stat.state, stat.ppid), ('S', 42));
+        assert_eq!((stat.utime, stat.stime), (11, 22));
+        assert_eq!((stat.starttime, stat.rss), (9876, 44));
+        assert!(Stat::from_read(&b"7 (a) S 1"[..]).is_err());
+    }
+
+    #[test]
+    fn a_name_that_is_not_utf_8_can_be_read() {
         // The name of a thread is also in its `stat`, and need not be UTF-8.
         let named = std::thread::spawn(|| {
             let before = stat(rustix::thread::gettid().as_raw_pid().cast_unsigned()).unwrap();
@@ -89,7 +100,6 @@ mod tests {
         );
         assert_eq!(stat.starttime, start_ticks);
         assert!(stat.rss > 0);
-        assert!(Stat::from_read(&b"7 (a) S 1"[..]).is_err());
     }
 
     #[test]

@@ -3,6 +3,8 @@
 
 use std::{collections::BTreeSet, io};
 
+use encoding_rs::UTF_8;
+
 use super::rootfs::Rootfs;
 use crate::{Error, IDS_PER_CONTAINER, Spec, error::Context as _};
 
@@ -102,17 +104,15 @@ fn find<'a>(name: &str, file: &'a str) -> Option<(u32, Option<Entry<'a>>)> {
 }
 
 fn entries(file: &str) -> impl Iterator<Item = Entry<'_>> {
-    file.trim_start_matches('\u{feff}')
-        .lines()
-        .filter_map(|line| {
-            let mut fields = line.trim().split(':');
-            Some(Entry {
-                name: fields.next().filter(|name| !name.starts_with('#'))?,
-                id: fields.nth(1)?.parse().ok()?,
-                related: fields.next().unwrap_or_default(),
-                home: fields.nth(1).filter(|home| !home.is_empty()),
-            })
+    file.lines().filter_map(|line| {
+        let mut fields = line.trim().split(':');
+        Some(Entry {
+            name: fields.next().filter(|name| !name.starts_with('#'))?,
+            id: fields.nth(1)?.parse().ok()?,
+            related: fields.next().unwrap_or_default(),
+            home: fields.nth(1).filter(|home| !home.is_empty()),
         })
+    })
 }
 
 fn missing(kind: &str, name: &str, file: &str) -> Error {
@@ -125,7 +125,7 @@ fn read(rootfs: &Rootfs, path: &str) -> Result<String, Error> {
     let text = match rootfs.read(path.as_ref(), MAX_FILE_BYTES + 1) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
         Ok(bytes) if bytes.len() > MAX_FILE_BYTES => Err(io::Error::other("larger than 4 MiB")),
-        bytes => bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()),
+        bytes => bytes.map(|bytes| UTF_8.decode(&bytes).0.into_owned()),
     };
     text.context(format!("read {path} of the image"))
 }

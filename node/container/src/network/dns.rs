@@ -79,5 +79,5 @@ fn filter(path: &str, keep: impl Fn(&[&str]) -> bool) -> String {
 /// A missing file counts as empty, as it does for the C library.
 fn read(path: &str) -> String {
     let bytes = std::fs::read(path).unwrap_or_default();
-    String::from_utf8_lossy(&bytes).replace('\u{feff}', "")
+    encoding_rs::UTF_8.decode(&bytes).0.into_owned()
 }

@@ -79,7 +79,8 @@ impl Destination {
 fn tls_config(ca_pem: &str, encrypted: bool) -> Result<ClientConfig, InvalidDestination> {
     let mut roots = RootCertStore::empty();
     if !ca_pem.is_empty() {
-        let pem = ca_pem.trim_start_matches('\u{feff}');
+        // A client of the API may have sent a file as it is.
+        let (pem, _) = encoding_rs::UTF_8.decode_with_bom_removal(ca_pem.as_bytes());
         for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
             let added = certificate.ok().and_then(|der| roots.add(der).ok());
             added.ok_or(InvalidDestination::Ca)?;

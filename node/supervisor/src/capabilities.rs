@@ -88,16 +88,6 @@ pub struct Feature {
 }
 
 impl Capabilities {
-    /// Returns whether the limits on memory, CPU and processes are enforced.
-    #[must_use]
-    pub fn limits(&self) -> Verdict {
-        if self.memory_limit && self.cpu_limit && self.pids_limit {
-            Verdict::Enforced
-        } else {
-            Verdict::Advisory
-        }
-    }
-
     /// Returns all features in a fixed order.
     #[must_use]
     pub fn features(&self) -> Vec<Feature> {
@@ -212,13 +202,19 @@ fn feature(
 mod tests {
     use super::*;
 
+    /// The verdicts on memory, CPU and processes.
+    fn limits(capabilities: &Capabilities) -> [Verdict; 3] {
+        let features = capabilities.features();
+        [0, 1, 2].map(|index| features[index].verdict)
+    }
+
     #[test]
     fn nothing_is_enforced_without_kernel_support() {
         let none = Capabilities {
             cgroup_problem: "not root".into(),
             ..Capabilities::default()
         };
-        assert_eq!(none.limits(), Verdict::Advisory);
+        assert_eq!(limits(&none), [Verdict::Advisory; 3]);
         assert!(
             none.features()
                 .iter()
@@ -228,16 +224,19 @@ mod tests {
     }
 
     #[test]
-    fn one_missing_controller_makes_the_limits_advisory() {
+    fn a_missing_controller_makes_its_limit_advisory() {
         let mut found = Capabilities {
             memory_limit: true,
             cpu_limit: true,
             pids_limit: true,
             ..Capabilities::default()
         };
-        assert_eq!(found.limits(), Verdict::Enforced);
+        assert_eq!(limits(&found), [Verdict::Enforced; 3]);
         found.pids_limit = false;
-        assert_eq!(found.limits(), Verdict::Advisory);
+        assert_eq!(
+            limits(&found),
+            [Verdict::Enforced, Verdict::Enforced, Verdict::Advisory]
+        );
     }
 
     #[test]

@@ -115,16 +115,11 @@ impl Client {
     /// of the lease has no effect. Each process with a claim in `fenced` counts as a singleton too.
     pub async fn renew_lease(&self, until: BootTime, fenced: Vec<String>) -> Result<(), Error> {
         let until_boot_ms = until.0;
-        expect_done(
-            self.call(
-                Request::Renew {
-                    until_boot_ms,
-                    fenced,
-                },
-                TIMEOUT,
-            )
-            .await?,
-        )
+        self.perform(Request::Renew {
+            until_boot_ms,
+            fenced,
+        })
+        .await
     }
 
     /// Binds `address` under `name` and returns the bound address. Repeating the call returns the
@@ -146,7 +141,7 @@ impl Client {
     /// Closes a listening socket, also for the processes that inherited it.
     pub async fn close_listener(&self, name: &str) -> Result<(), Error> {
         let name = name.to_owned();
-        expect_done(self.call(Request::CloseListener { name }, TIMEOUT).await?)
+        self.perform(Request::CloseListener { name }).await
     }
 
     /// Starts a process and returns after its exec. If the id exists with an equal spec, returns
@@ -189,19 +184,13 @@ impl Client {
     /// Removes the record and the logs of an exited process. Succeeds for an unknown id.
     pub async fn forget(&self, id: &ProcessId) -> Result<(), Error> {
         let (id, keep_logs) = (id.clone(), false);
-        expect_done(
-            self.call(Request::Forget { id, keep_logs }, TIMEOUT)
-                .await?,
-        )
+        self.perform(Request::Forget { id, keep_logs }).await
     }
 
     /// Like [`forget`](Self::forget), but keeps the logs for the next process with this id.
     pub async fn forget_exit(&self, id: &ProcessId) -> Result<(), Error> {
         let (id, keep_logs) = (id.clone(), true);
-        expect_done(
-            self.call(Request::Forget { id, keep_logs }, TIMEOUT)
-                .await?,
-        )
+        self.perform(Request::Forget { id, keep_logs }).await
     }
 
     /// Subscribes to events. To miss none, call this before [`list`](Self::list). The stream ends
@@ -211,17 +200,6 @@ impl Client {
         let events = connection.take_events();
         expect_done(connection.call(Request::Watch, TIMEOUT).await?)?;
         Ok(events)
-    }
-
-    /// Returns the last lines of a process's text log, oldest first. Each has the time, `out` or
-    /// `err`, and the text.
-    pub async fn tail(&self, id: &ProcessId, lines: u32) -> Result<Vec<String>, Error> {
-        let id = id.clone();
-        let text = |line: Vec<u8>| String::from_utf8_lossy(&line).into_owned();
-        match self.call(Request::Tail { id, lines }, TIMEOUT).await? {
-            Response::Lines { lines } => Ok(lines.into_iter().map(text).collect()),
-            _ => Err(unexpected()),
-        }
     }
 
     /// Returns the resource usage of the running processes among `ids`.
@@ -243,15 +221,12 @@ impl Client {
 
     /// Sets the priorities of running processes.
     pub async fn prioritise(&self, processes: Vec<(ProcessId, Priority)>) -> Result<(), Error> {
-        expect_done(
-            self.call(Request::Prioritise { processes }, TIMEOUT)
-                .await?,
-        )
+        self.perform(Request::Prioritise { processes }).await
     }
 
     /// Tells the readers of a process's output what fleet has done to it.
     pub async fn note(&self, id: ProcessId, words: String) -> Result<(), Error> {
-        expect_done(self.call(Request::Note { id, words }, TIMEOUT).await?)
+        self.perform(Request::Note { id, words }).await
     }
 
     /// Stops every process with `grace`, and then the supervisor. Returns when all processes are
@@ -261,6 +236,11 @@ impl Client {
         let connection = self.connection().await?;
         let request = Request::ShutDown { grace };
         expect_done(connection.call(request, grace + TIMEOUT_MARGIN).await?)
+    }
+
+    /// Makes a call that the supervisor answers immediately, and without a result.
+    async fn perform(&self, request: Request) -> Result<(), Error> {
+        expect_done(self.call(request, TIMEOUT).await?)
     }
 
     async fn call(&self, request: Request, timeout: Duration) -> Result<Response, Error> {

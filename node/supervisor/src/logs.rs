@@ -15,11 +15,12 @@ use std::{collections::VecDeque, io, path::Path};
 use fleet_logs::{Queue, Record, Splitter, micros};
 
 use self::files::Files;
+pub(super) use self::sender::Sender;
+use self::tail::tail;
 pub use self::{
     labels::{read_labels, write_labels},
     writer::{LOG_WRITER, run_log_writer},
 };
-pub(super) use self::{sender::Sender, tail::tail};
 use super::clock::Now;
 pub(super) use super::poll::Stream;
 

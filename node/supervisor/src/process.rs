@@ -3,6 +3,7 @@
 
 use std::{
     os::fd::OwnedFd,
+    process::ExitStatus,
     time::{Duration, Instant},
 };
 
@@ -22,7 +23,7 @@ use super::{
     protocol::Refused,
     record::{self, Record},
     spec::{ProcessId, ProcessSpec, Restart},
-    status::{ExitStatus, Phase, ProcessExit, ProcessInfo},
+    status::{Phase, ProcessExit, ProcessInfo},
 };
 
 /// The first delay before checking again whether a killed tree is gone. It doubles up to
@@ -66,7 +67,7 @@ pub(super) struct Process {
     pub(super) notify: Option<(OwnedFd, Token)>,
     /// The bytes read from the notify FIFO. A line may arrive in pieces.
     pub(super) notify_input: Vec<u8>,
-    /// The status of the main process, while the rest of the tree is being killed.
+    /// The status of the main process, if it is known, while the rest of the tree is being killed.
     pub(super) main_exit_status: Option<ExitStatus>,
     /// The pidfd of an adopted main process that has exited, and the deadline for reading its exit
     /// status. The status becomes readable only when the process's parent reaps it.

@@ -79,13 +79,7 @@ pub(crate) enum Request {
     },
     #[wire(9)]
     Watch,
-    #[wire(10)]
-    Tail {
-        #[wire(1)]
-        id: ProcessId,
-        #[wire(2)]
-        lines: u32,
-    },
+    // 10 is reserved.
     #[wire(11)]
     Usage {
         #[wire(1)]
@@ -194,11 +188,7 @@ pub(crate) enum Response {
     },
     #[wire(7)]
     Done,
-    #[wire(8)]
-    Lines {
-        #[wire(1)]
-        lines: Vec<Vec<u8>>,
-    },
+    // 8 is reserved.
     #[wire(9)]
     Usages {
         #[wire(1)]

@@ -32,7 +32,7 @@ use super::{
     framing, identity,
     poll::{Poll, Source},
     sys,
-    table::{Paths, Table},
+    table::Table,
 };
 
 /// Why the supervisor failed.
@@ -127,18 +127,9 @@ impl EventLoop {
         if let Err(problem) = &hierarchy {
             tracing::warn!(%problem, "cgroups are not used");
         }
-        let run_dir = data_dir.join("run");
-        let paths = Paths {
-            logs: data_dir.join("logs"),
-            fifos: run_dir.join("fifos"),
-            processes: run_dir.join("processes"),
-            listeners: run_dir.join("listeners"),
-            // The time until which singletons may run. The file keeps its name from version 0.1.0.
-            lease: run_dir.join("tenure"),
-        };
         let mut poll = Poll::new()?;
         poll.watch(&signals, Source::Signals)?;
-        let mut table = Table::new(poll, paths, hierarchy.ok(), node, capabilities)?;
+        let mut table = Table::new(poll, data_dir, hierarchy.ok(), node, capabilities)?;
         table.adopt(Now::read())?;
         Ok(Self {
             table,

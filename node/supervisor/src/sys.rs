@@ -6,9 +6,13 @@ pub mod container;
 
 use std::{
     io,
-    mem::MaybeUninit,
+    mem::{self, MaybeUninit},
     os::fd::{AsFd, AsRawFd as _, FromRawFd as _, OwnedFd},
+    os::unix::process::ExitStatusExt as _,
+    process::ExitStatus,
 };
+
+use rustix::process::{Pid, WaitOptions, waitpid};
 
 /// Blocks `signals` and returns a descriptor that becomes readable when one is pending.
 pub(super) fn signal_fd(signals: &[i32]) -> io::Result<OwnedFd> {
@@ -64,44 +68,16 @@ pub(super) fn pending_signals(fd: &OwnedFd) -> Vec<i32> {
     signals
 }
 
-/// Reaps one exited child without blocking. Returns its pid and wait status.
-pub(super) fn reap() -> Option<(u32, i32)> {
-    let mut status = 0;
-    // SAFETY: waitpid writes to a valid pointer.
-    let pid = unsafe { libc::waitpid(-1, &mut status, libc::WNOHANG) };
-    u32::try_from(pid)
-        .ok()
-        .filter(|pid| *pid > 0)
-        .map(|pid| (pid, status))
-}
-
-/// `struct pidfd_info` of Linux 6.13, its first version.
-#[repr(C)]
-#[derive(Default)]
-struct PidfdInfo {
-    mask: u64,
-    cgroup_id: u64,
-    pids: [u32; 3],
-    ids: [u32; 8],
-    exit_code: i32,
-}
-
-const PIDFD_INFO_EXIT: u64 = 1 << 3;
-
-/// `_IOWR(0xFF, 11, struct pidfd_info)`.
-const PIDFD_GET_INFO: libc::c_ulong =
-    (3 << 30) | ((size_of::<PidfdInfo>() as libc::c_ulong) << 16) | (0xFF << 8) | 11;
-
 /// Returns the wait status of a process that has exited and been reaped, even by another process.
 /// Returns `None` before Linux 6.15.
-pub(super) fn exit_status(pidfd: &impl AsFd) -> Option<i32> {
-    let mut info = PidfdInfo {
-        mask: PIDFD_INFO_EXIT,
-        ..PidfdInfo::default()
-    };
+pub(super) fn exit_status(pidfd: &impl AsFd) -> Option<ExitStatus> {
+    let (fd, exit) = (pidfd.as_fd().as_raw_fd(), u64::from(libc::PIDFD_INFO_EXIT));
+    // SAFETY: the struct has only integers.
+    let mut info: libc::pidfd_info = unsafe { mem::zeroed() };
+    info.mask = exit;
     // SAFETY: the request encodes the size of the struct, and the kernel writes no more than that.
-    let result = unsafe { libc::ioctl(pidfd.as_fd().as_raw_fd(), PIDFD_GET_INFO, &mut info) };
-    (result == 0 && info.mask & PIDFD_INFO_EXIT != 0).then_some(info.exit_code)
+    let result = unsafe { libc::ioctl(fd, libc::PIDFD_GET_INFO, &mut info) };
+    (result == 0 && info.mask & exit != 0).then(|| ExitStatus::from_raw(info.exit_code))
 }
 
 /// Returns whether the kernel reports the exit status of a process that is not a child (Linux
@@ -110,23 +86,12 @@ pub(super) fn exit_status(pidfd: &impl AsFd) -> Option<i32> {
 /// Older kernels support `PIDFD_GET_INFO` for live processes only, so this tries it on an exited
 /// child.
 pub(super) fn keeps_exit_status() -> bool {
-    let Ok(Child { pid, pidfd }) = clone_and_exit(0) else {
-        return false;
-    };
-    let mut status = 0;
-    // SAFETY: waitpid writes to a valid pointer, and the pid belongs to a child.
-    unsafe { libc::waitpid(pid, &mut status, 0) };
-    exit_status(&pidfd).is_some()
+    run_empty_child(0).is_ok_and(|pidfd| exit_status(&pidfd).is_some())
 }
 
 /// Returns whether this process may create a user namespace.
 pub(super) fn may_create_user_namespace() -> bool {
-    let Ok(Child { pid, .. }) = clone_and_exit(libc::CLONE_NEWUSER as u64) else {
-        return false;
-    };
-    let mut status = 0;
-    // SAFETY: as above.
-    unsafe { libc::waitpid(pid, &mut status, 0) == pid }
+    run_empty_child(libc::CLONE_NEWUSER as u64).is_ok()
 }
 
 pub(super) struct Child {
@@ -134,32 +99,12 @@ pub(super) struct Child {
     pub(super) pidfd: OwnedFd,
 }
 
-/// Creates a child that exits immediately.
-fn clone_and_exit(flags: u64) -> io::Result<Child> {
+/// Creates a child that exits immediately, reaps it and returns its pidfd.
+fn run_empty_child(flags: u64) -> io::Result<OwnedFd> {
     // SAFETY: the callers do not pass CLONE_VM; the child calls nothing but _exit.
-    unsafe { Ok(fork(flags, None)?.unwrap_or_else(|| libc::_exit(0))) }
-}
-
-/// Starts the child in the cgroup `CloneArgs::cgroup` (Linux 5.7).
-const CLONE_INTO_CGROUP: u64 = 1 << 33;
-
-/// `struct clone_args` of Linux 5.7.
-#[repr(C)]
-#[derive(Default)]
-struct CloneArgs {
-    flags: u64,
-    /// Address of a `c_int`.
-    pidfd: u64,
-    child_tid: u64,
-    parent_tid: u64,
-    exit_signal: u64,
-    stack: u64,
-    stack_size: u64,
-    tls: u64,
-    set_tid: u64,
-    set_tid_size: u64,
-    /// The descriptor of the cgroup for `CLONE_INTO_CGROUP`.
-    cgroup: u64,
+    let child = unsafe { fork(flags, None)?.unwrap_or_else(|| libc::_exit(0)) };
+    waitpid(Pid::from_raw(child.pid), WaitOptions::empty())?;
+    Ok(child.pidfd)
 }
 
 /// Forks with the additional clone `flags`, and returns `None` in the child. With `cgroup`, the
@@ -173,15 +118,16 @@ pub(super) unsafe fn fork(flags: u64, cgroup: Option<&OwnedFd>) -> io::Result<Op
     let flags = flags | libc::CLONE_PIDFD as u64;
     let exit_signal = libc::SIGCHLD as u64;
     let pid = if let Some(cgroup) = cgroup {
-        let args = CloneArgs {
-            flags: flags | CLONE_INTO_CGROUP,
+        let args = libc::clone_args {
+            flags: flags | libc::CLONE_INTO_CGROUP,
             pidfd: &raw mut pidfd as u64,
             exit_signal,
             cgroup: cgroup.as_raw_fd() as u64,
-            ..CloneArgs::default()
+            // SAFETY: the struct has only integers.
+            ..unsafe { mem::zeroed() }
         };
         // SAFETY: guaranteed by the caller; the size is that of the struct.
-        unsafe { libc::syscall(libc::SYS_clone3, &args, size_of::<CloneArgs>()) }
+        unsafe { libc::syscall(libc::SYS_clone3, &args, size_of_val(&args)) }
     } else {
         let null = std::ptr::null::<u8>();
         // SAFETY: guaranteed by the caller. The pidfd is stored through the third argument; x86-64,
@@ -250,8 +196,8 @@ pub(super) fn page_size() -> u64 {
     u64::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096)
 }
 
-fn check(result: libc::c_int) -> io::Result<libc::c_int> {
-    if result < 0 {
+fn check<T: From<i8> + PartialOrd>(result: T) -> io::Result<T> {
+    if result < T::from(0) {
         Err(io::Error::last_os_error())
     } else {
         Ok(result)

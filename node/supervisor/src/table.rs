@@ -21,7 +21,7 @@ mod thrashing;
 use std::{
     collections::BTreeMap,
     io,
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
@@ -52,16 +52,6 @@ pub(super) enum OutgoingMessage {
     Event(ProcessEvent),
 }
 
-/// The files and directories of the supervisor.
-#[derive(Clone, Debug)]
-pub(super) struct Paths {
-    pub(super) logs: PathBuf,
-    pub(super) fifos: PathBuf,
-    pub(super) processes: PathBuf,
-    pub(super) listeners: PathBuf,
-    pub(super) lease: PathBuf,
-}
-
 pub(super) struct Table {
     pub(super) poll: Poll,
     pub(super) listeners: Listeners,
@@ -73,7 +63,7 @@ pub(super) struct Table {
     logs: logs::Sender,
     /// Reused for reading output, which avoids page faults.
     buffer: Vec<u8>,
-    paths: Paths,
+    data_dir: PathBuf,
     /// `None` if the machine has no usable cgroups.
     hierarchy: Option<Hierarchy>,
     /// The name of this node in cgroup paths and in the environment variable by which descendants
@@ -93,24 +83,24 @@ pub(super) struct Table {
 impl Table {
     pub(super) fn new(
         mut poll: Poll,
-        paths: Paths,
+        data_dir: &Path,
         hierarchy: Option<Hierarchy>,
         node: String,
         capabilities: Capabilities,
     ) -> io::Result<Self> {
         let boot_id = super::identity::boot_id()?;
-        let lease = Lease::open(paths.lease.clone(), &boot_id)?;
+        let lease = Lease::open(data_dir.join("run/tenure"), &boot_id)?;
         poll.watch(lease.timer(), Source::Lease)?;
         Ok(Self {
-            logs: logs::Sender::new(paths.logs.clone(), &mut poll)?,
+            logs: logs::Sender::new(data_dir.join("logs"), &mut poll)?,
             poll,
-            listeners: Listeners::open(paths.listeners.clone()),
+            listeners: Listeners::open(data_dir.join("run/listeners")),
             capabilities,
             outbox: Vec::new(),
             buffer: vec![0; output::LOG_STORE_READ_SIZE],
             processes: BTreeMap::new(),
-            records: Records::open(paths.processes.clone())?,
-            paths,
+            records: Records::open(data_dir.join("run/processes"))?,
+            data_dir: data_dir.to_owned(),
             hierarchy,
             node,
             boot_id,
@@ -220,25 +210,10 @@ impl Table {
         if keep_logs {
             return Ok(());
         }
-        let logs = self.paths.logs.join(id.as_str());
+        let logs = self.log_dir(id);
         ignore_absent(std::fs::remove_dir_all(&logs)).map_err(|error| {
             let text = format!("{} cannot be removed: {error}", logs.display());
             refuse(Refusal::Internal, text)
-        })
-    }
-
-    /// Returns the last lines of the process's own log file. A process whose output goes to the
-    /// node's store of app logs has no such file.
-    pub(super) fn tail(&self, id: &ProcessId, lines: usize) -> Result<Vec<Vec<u8>>, Refused> {
-        if !self.contains(id) {
-            return Err(not_found(id));
-        }
-        let read = logs::tail(&self.paths.logs.join(id.as_str()), lines);
-        read.map_err(|error| {
-            refuse(
-                Refusal::Internal,
-                format!("log of {id} cannot be read: {error}"),
-            )
         })
     }
 
@@ -359,7 +334,11 @@ impl Table {
     }
 
     fn fifos(&self, id: &ProcessId) -> Fifos {
-        Fifos::new(&self.paths.fifos, id)
+        Fifos::new(&self.data_dir.join("run/fifos"), id)
+    }
+
+    fn log_dir(&self, id: &ProcessId) -> PathBuf {
+        self.data_dir.join("logs").join(id.as_str())
     }
 }
 

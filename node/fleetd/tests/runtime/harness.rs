@@ -19,7 +19,7 @@ use fleet_model::{
     manifest::{Run, SecurityContext},
     process::assignment::{Artefact, AssignedImage, Assignment},
 };
-use fleet_supervisor::{Client, ExitStatus, ProcessExit, ProcessId};
+use fleet_supervisor::{Client, ExitStatus, ProcessExit};
 use fleet_worker::{ContainerSettings, InventoryState, Launch, Runtime, Step, UIDS};
 use rustix::process::{Pid, Signal, kill_process};
 use sha2::{Digest as _, Sha256};
@@ -244,13 +244,14 @@ impl Node {
 
     /// Waits for a line with `text` and returns the rest of it.
     pub(crate) async fn wait_for_output(&self, id: FrontendId, text: &str) -> String {
-        let supervisor = Client::connect(&self.data_dir.join("run")).await.unwrap();
-        let name = ProcessId::parse(&format!("f-{id}")).unwrap();
+        let log = self.data_dir.join(format!("logs/f-{id}/current"));
         eventually(text, async || {
             assert_eq!(self.ended(id).await, None);
-            let lines = supervisor.tail(&name, 100).await.unwrap();
-            lines
-                .iter()
+            let bytes = fs::read(&log).ok()?;
+            let output = String::from_utf8_lossy(&bytes);
+            let (complete, _) = output.rsplit_once('\n')?;
+            complete
+                .lines()
                 .find_map(|line| Some(line.split_once(text)?.1.trim().to_owned()))
         })
         .await

@@ -124,7 +124,7 @@ async fn an_adopted_process_with_restart_always_is_restarted_when_it_exits() {
 
 async fn eventually_printed_twice(supervisor: &Supervisor) {
     loop {
-        let lines = supervisor.client.tail(&id("control"), 10).await.unwrap();
+        let lines = supervisor.tail("control", 10);
         if lines
             .iter()
             .filter(|line| line.ends_with("kept for the restart"))

@@ -44,6 +44,18 @@ impl Supervisor {
         }
     }
 
+    /// Returns the last `count` complete lines of the text log of a process, oldest first.
+    pub(crate) fn tail(&self, name: &str, count: usize) -> Vec<String> {
+        let directory = self.dir.path().join("logs").join(name);
+        let read = |file| fs::read(directory.join(file)).unwrap_or_default();
+        let bytes = [read("previous"), read("current")].concat();
+        let text = String::from_utf8_lossy(&bytes);
+        let newest = text.rsplit('\n').skip(1).take(count);
+        let mut lines: Vec<_> = newest.map(str::to_owned).collect();
+        lines.reverse();
+        lines
+    }
+
     /// Kills only the supervisor and waits until it has exited.
     pub(crate) async fn crash(&mut self) {
         let before = self.pid;
@@ -176,7 +188,7 @@ pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) 
 pub(crate) async fn wait_for_output(supervisor: &Supervisor, name: &str, text: &str) -> String {
     let start_time = Instant::now();
     loop {
-        let lines = supervisor.client.tail(&id(name), 100).await.unwrap();
+        let lines = supervisor.tail(name, 100);
         if let Some(after) = lines.iter().find_map(|line| line.split_once(text)) {
             return after.1.trim().to_owned();
         }

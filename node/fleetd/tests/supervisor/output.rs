@@ -27,7 +27,7 @@ async fn stdout_and_stderr_are_logged_with_time_and_stream_name() {
         sh("f-1", "echo one; echo two >&2; printf three"),
     )
     .await;
-    let lines = supervisor.client.tail(&id("f-1"), 10).await.unwrap();
+    let lines = supervisor.tail("f-1", 10);
     let mut texts: Vec<&str> = lines
         .iter()
         .map(|line| line.split_once(' ').unwrap().1)
@@ -60,7 +60,7 @@ async fn rotation_keeps_the_newest_output() {
         .collect();
     assert_eq!(sizes.len(), 2);
     assert!(sizes.iter().all(|size| *size <= 4 << 20), "{sizes:?}");
-    let tail = supervisor.client.tail(&id("f-1"), 1000).await.unwrap();
+    let tail = supervisor.tail("f-1", 1000);
     let numbers: Vec<u32> = tail
         .iter()
         .map(|line| line.rsplit(' ').next().unwrap().parse().unwrap())

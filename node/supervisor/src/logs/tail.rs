@@ -7,13 +7,15 @@ use std::{
     path::Path,
 };
 
+use crate::disk::if_exists;
+
 /// The maximum number of bytes read from the end of each file. It bounds the time for which the
 /// event loop blocks.
 const READ_LIMIT: u64 = 1 << 20;
 
 /// Up to `n` last lines of the log in `dir`, oldest first, each with its stored prefix: the time
 /// and the stream (stdout or stderr). [`READ_LIMIT`] can skip lines or cut one.
-pub(in super::super) fn tail(dir: &Path, n: usize) -> io::Result<Vec<Vec<u8>>> {
+pub(super) fn tail(dir: &Path, n: usize) -> io::Result<Vec<Vec<u8>>> {
     let mut lines = last_lines(&dir.join("current"), n)?;
     if lines.len() < n {
         let mut older = last_lines(&dir.join("previous"), n - lines.len())?;
@@ -24,10 +26,8 @@ pub(in super::super) fn tail(dir: &Path, n: usize) -> io::Result<Vec<Vec<u8>>> {
 }
 
 fn last_lines(path: &Path, n: usize) -> io::Result<Vec<Vec<u8>>> {
-    let mut file = match File::open(path) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(error),
+    let Some(mut file) = if_exists(File::open(path))? else {
+        return Ok(Vec::new());
     };
     let begin = file.metadata()?.len().saturating_sub(READ_LIMIT);
     file.seek(SeekFrom::Start(begin))?;

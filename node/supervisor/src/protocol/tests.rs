@@ -146,10 +146,6 @@ fn calls_have_a_stable_encoding() {
     );
     check(&call(Request::Watch), "08014a00");
     check(
-        &call(Request::Tail { id: id(), lines: 9 }),
-        "080152070a03662d311009",
-    );
-    check(
         &call(Request::Usage { ids: vec![id()] }),
         "08015a050a03662d31",
     );
@@ -240,12 +236,6 @@ fn replies_and_events_have_a_stable_encoding() {
          01420201024a04080710085001",
     );
     check(&reply(Response::Done), "0a0408013a00");
-    check(
-        &reply(Response::Lines {
-            lines: vec![b"bye".into()],
-        }),
-        "0a09080142050a03627965",
-    );
     check(
         &reply(Response::Usages { usages }),
         "0a1308014a0f0a0d0a03662d311001180220032804",

@@ -15,10 +15,6 @@ use super::{
     connections::Connections,
 };
 
-/// The maximum number of lines in the reply to a `Tail` request. They fit into a message even at
-/// their maximum length.
-const MAX_LINES: u32 = 1000;
-
 pub(super) fn dispatch(
     table: &mut Table,
     connections: &mut Connections,
@@ -86,9 +82,6 @@ fn execute(
             Some(Response::Done)
         }
         Request::Watch => Some(Response::Done),
-        Request::Tail { id, lines } => Some(Response::Lines {
-            lines: table.tail(&id, lines.min(MAX_LINES) as usize)?,
-        }),
         Request::Usage { ids } => Some(Response::Usages {
             usages: table.usage(&ids),
         }),

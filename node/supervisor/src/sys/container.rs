@@ -8,17 +8,12 @@ use std::{
 
 use rustix::process::{DumpableBehavior, Pid, WaitOptions, set_dumpable_behavior, waitpid};
 
-fn check(result: libc::c_long) -> io::Result<libc::c_long> {
-    match result {
-        ..0 => Err(io::Error::last_os_error()),
-        _ => Ok(result),
-    }
-}
+use super::check;
 
 /// Moves this process to a new mount namespace.
 pub fn unshare_mounts() -> io::Result<()> {
     // SAFETY: this flag changes neither memory nor the descriptor table.
-    check(unsafe { libc::unshare(libc::CLONE_NEWNS) }.into()).map(drop)
+    check(unsafe { libc::unshare(libc::CLONE_NEWNS) }).map(drop)
 }
 
 /// Creates a user namespace whose ids `0..count` are the host's ids `first..first + count`.

@@ -13,7 +13,7 @@ use super::{
         process::{MainProcess, Process},
         record::Record,
         spec::{ProcessId, Restart},
-        status::{ExitStatus, Phase, ProcessExit},
+        status::{Phase, ProcessExit},
     },
     Table, deadline_after,
 };
@@ -101,7 +101,7 @@ impl Table {
         now: Now,
     ) -> Result<Process, Box<dyn std::error::Error>> {
         let spec = record.spec.clone().validate()?;
-        let log = Log::open(&self.paths.logs.join(id.as_str()), FILE_LIMIT)?;
+        let log = Log::open(&self.log_dir(id), FILE_LIMIT)?;
         let mut process = Process::new(spec, self.fifos(id), log);
         // The record of a frontend lacks its variables, so the hash cannot be recomputed.
         process.hash = record.spec_hash.clone();
@@ -135,7 +135,7 @@ impl Table {
             return;
         }
         self.processes.insert(id.clone(), process);
-        self.handle_main_exit(&id, ExitStatus::Unknown, now);
+        self.handle_main_exit(&id, None, now);
         self.kill_remaining_tree(&id, now);
     }
 

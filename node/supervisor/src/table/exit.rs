@@ -9,7 +9,9 @@
 //! An adopted process was started by an earlier supervisor. It is not a child of this one, so its
 //! exit status is read from a pidfd instead of with waitpid.
 
-use std::time::Duration;
+use std::{os::unix::process::ExitStatusExt as _, process::ExitStatus, time::Duration};
+
+use rustix::process::{WaitOptions, wait};
 
 use super::{
     super::{
@@ -18,7 +20,7 @@ use super::{
         logs::Stream,
         process::{Process, WaitCondition},
         spec::ProcessId,
-        status::{EventKind, ExitStatus, Phase, ProcessExit},
+        status::{EventKind, Phase, ProcessExit},
         sys, tree,
     },
     Refusal, Table, refuse,
@@ -32,14 +34,15 @@ impl Table {
     /// Reaps all exited children: main processes, and orphans, which the supervisor inherits as a
     /// subreaper.
     pub(in super::super) fn reap(&mut self, now: Now) {
-        while let Some((pid, status)) = sys::reap() {
+        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+            let pid = pid.as_raw_pid().cast_unsigned();
             self.logs.child_exited(pid, now);
             let main = self
                 .processes
                 .values()
                 .find(|process| process.pid() == Some(pid));
             if let Some(id) = main.map(|process| process.spec.id.clone()) {
-                self.handle_main_exit(&id, decode(status), now);
+                self.handle_main_exit(&id, Some(ExitStatus::from_raw(status.as_raw())), now);
             }
         }
         for id in self.ids_where(|process| process.phase == Phase::Clearing) {
@@ -61,14 +64,19 @@ impl Table {
             .try_clone()
             .ok()
             .filter(|_| self.capabilities.exit_status_after_adoption);
-        self.handle_main_exit(id, ExitStatus::Unknown, now);
+        self.handle_main_exit(id, None, now);
         if let Some(process) = self.processes.get_mut(id) {
             process.unread_status = pidfd.map(|pidfd| (pidfd, now.mono + REAP_TIMEOUT));
         }
         self.kill_remaining_tree(id, now);
     }
 
-    pub(super) fn handle_main_exit(&mut self, id: &ProcessId, status: ExitStatus, now: Now) {
+    pub(super) fn handle_main_exit(
+        &mut self,
+        id: &ProcessId,
+        status: Option<ExitStatus>,
+        now: Now,
+    ) {
         // Read the result of the exec first, because waitpid cannot distinguish a failed exec from
         // a program that exited immediately.
         self.handle_exec_result(id, now);
@@ -84,7 +92,7 @@ impl Table {
             }
         }
         process.phase = Phase::Clearing;
-        process.main_exit_status = Some(status);
+        process.main_exit_status = status;
         process.kill_at = None;
         process.paused = None;
         process.recheck = None;
@@ -151,15 +159,11 @@ impl Table {
             .any(|waiter| waiter.until != WaitCondition::Exited);
         let mut output = process.log.last_lines();
         output.extend(failure.as_ref().map(|failure| failure.message.clone()));
-        let (code, signal) = match process.main_exit_status.take() {
-            Some(ExitStatus::Code(code)) => (Some(code), None),
-            Some(ExitStatus::Signal(signal)) => (None, Some(signal)),
-            Some(ExitStatus::Unknown) | None => (None, None),
-        };
+        let status = process.main_exit_status.take();
         let oom_cause = process.oom_cause.take();
         let exit = process.exit.insert(ProcessExit {
-            code,
-            signal,
+            code: status.and_then(|status| status.code()),
+            signal: status.and_then(|status| status.signal()),
             out_of_memory: oom_cause.is_some(),
             node_out_of_memory: oom_cause == Some(OomCause::Node),
             at: now.time(),
@@ -260,20 +264,10 @@ fn is_status_pending(process: &mut Process, now: Now) -> bool {
         return false;
     };
     match sys::exit_status(pidfd) {
-        Some(status) => process.main_exit_status = Some(decode(status)),
+        Some(status) => process.main_exit_status = Some(status),
         None if now.mono < *deadline => return true,
         None => {}
     }
     process.unread_status = None;
     false
-}
-
-fn decode(status: i32) -> ExitStatus {
-    if libc::WIFEXITED(status) {
-        ExitStatus::Code(libc::WEXITSTATUS(status))
-    } else if libc::WIFSIGNALED(status) {
-        ExitStatus::Signal(libc::WTERMSIG(status))
-    } else {
-        ExitStatus::Unknown
-    }
 }

@@ -35,7 +35,7 @@ impl Table {
             ));
         }
         let id = spec.id.clone();
-        let (fifos, logs_dir) = (self.fifos(&id), self.paths.logs.join(id.as_str()));
+        let (fifos, logs_dir) = (self.fifos(&id), self.log_dir(&id));
         let open = |spec| {
             let log = logs::Log::open(&logs_dir, logs::FILE_LIMIT);
             let log = log.map_err(|error| start_error(&id, "open the log of", &error))?;

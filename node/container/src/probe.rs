@@ -3,13 +3,12 @@
 use std::{
     fs::{self, File},
     io,
-    os::unix::{
-        fs::{DirBuilderExt as _, OpenOptionsExt as _},
-        process::CommandExt as _,
-    },
+    os::unix::{fs::OpenOptionsExt as _, process::CommandExt as _},
     path::Path,
     process::Command,
 };
+
+use fleet_supervisor::disk::create_private_dir;
 
 use crate::{
     Error, IDS_PER_CONTAINER, LOG_PREFIX, Network, Spec,
@@ -79,10 +78,7 @@ fn create_container(fleetd: &Path, directory: &Path) -> Result<(), Error> {
 }
 
 fn write_layer(layer: &Path) -> io::Result<()> {
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(layer)?;
+    create_private_dir(layer)?;
     File::options()
         .append(true)
         .create(true)

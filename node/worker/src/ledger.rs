@@ -14,6 +14,7 @@ use fleet_model::{
     process::assignment::{Assignment, FrontendStatus},
 };
 use fleet_network::files::LoopbackPort;
+use fleet_supervisor::disk::if_exists;
 use fleet_wire::{Wire, with};
 
 use fleet_local::config::write_atomic;
@@ -133,16 +134,11 @@ impl Ledger {
 
     /// Returns `None` if the file does not exist.
     pub(crate) fn read(&self) -> Result<Option<WorkerLedger>, LedgerError> {
-        let bytes = match std::fs::read(&self.path) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(source) => {
-                return Err(LedgerError::Read {
-                    path: self.path.clone(),
-                    source,
-                });
-            }
-        };
+        let bytes = if_exists(std::fs::read(&self.path)).map_err(|source| LedgerError::Read {
+            path: self.path.clone(),
+            source,
+        })?;
+        let Some(bytes) = bytes else { return Ok(None) };
         let damaged = |problem| LedgerError::Damaged {
             path: self.path.clone(),
             problem,

@@ -46,6 +46,7 @@ use self::action::Action;
 use self::shutdown::Tier;
 use self::stage::Outcome;
 pub(crate) use self::state::{Database, StaleOrder, StatusMap, WorkerState};
+use super::error::blocking;
 use super::executor::{Executor, RuntimeEvent};
 use super::launch::Launch;
 use super::ledger::{self, Ledger, LedgerError, WorkerLedger};
@@ -70,9 +71,7 @@ pub(crate) struct WorkerConfig {
 /// A handle to the event loop, which ends when the last handle is dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct Reconciler {
-    orders: mpsc::Sender<(Order, Reply)>,
-    lookups: mpsc::Sender<Lookup>,
-    stops: mpsc::Sender<TierStop>,
+    requests: mpsc::Sender<Request>,
     /// The end of the singleton lease, as last confirmed by the leader.
     confirmed: Arc<watch::Sender<BootTime>>,
     view: watch::Receiver<View>,
@@ -138,9 +137,7 @@ impl Reconciler {
         };
         let same_boot = stored.boot_id == config.boot_id;
         let state = WorkerState::resume(&config.host, stored, found, same_boot, clock::now());
-        let (orders, inbox) = mpsc::channel(16);
-        let (lookup_sender, lookups) = mpsc::channel(16);
-        let (stop_sender, stops) = mpsc::channel(1);
+        let (request_sender, requests) = mpsc::channel(16);
         let (outcome_sender, outcomes) = mpsc::channel(256);
         // Publish immediately, so that the first session does not report an empty worker.
         let (publish, view) = watch::channel(View::from_state(&state));
@@ -160,9 +157,7 @@ impl Reconciler {
             renewal_sender,
         };
         let inbox = Inbox {
-            orders: inbox,
-            lookups,
-            stops,
+            requests,
             outcomes,
             events,
             confirmations,
@@ -170,9 +165,7 @@ impl Reconciler {
         };
         let task = tokio::spawn(event_loop.run(inbox));
         let reconciler = Self {
-            orders,
-            lookups: lookup_sender,
-            stops: stop_sender,
+            requests: request_sender,
             confirmed: Arc::new(confirmed),
             view,
         };
@@ -181,12 +174,8 @@ impl Reconciler {
 
     /// Applies an order. On return the order is in the ledger, unless the ledger cannot be written.
     pub(crate) async fn apply(&self, order: Order) -> Result<(), ApplyError> {
-        let (reply, response) = oneshot::channel();
-        self.orders
-            .send((order, reply))
-            .await
-            .map_err(|_| ApplyError::Ended)?;
-        Ok(response.await.map_err(|_| ApplyError::Ended)??)
+        let response = self.call(|reply| Request::Apply(order, reply)).await;
+        Ok(response.ok_or(ApplyError::Ended)??)
     }
 
     /// Extends the singleton lease after the leader has confirmed it. Call it only after
@@ -202,24 +191,27 @@ impl Reconciler {
 
     /// Returns how a frontend was started, if it is running.
     pub(crate) async fn running(&self, id: FrontendId) -> Option<Launch> {
-        let (reply, response) = oneshot::channel();
-        self.lookups.send((id, reply)).await.ok()?;
-        response.await.ok()?
+        self.call(|reply| Request::Running(id, reply)).await?
     }
 
     /// Stops all frontends for a shutdown of the node, one [`Tier`] after the other. The next agent
     /// starts them again.
     pub(crate) async fn stop_frontends(&self) {
         for tier in Tier::ALL {
-            let (reply, stopped) = oneshot::channel();
             // If the event loop has ended, its task reports that.
-            let _ = self.stops.send((tier, reply)).await;
-            let _ = stopped.await;
+            self.call(|reply| Request::StopTier(tier, reply)).await;
         }
     }
 
     pub(crate) fn view(&self) -> watch::Receiver<View> {
         self.view.clone()
+    }
+
+    /// Returns `None` if the event loop has ended.
+    async fn call<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Option<T> {
+        let (reply, response) = oneshot::channel();
+        self.requests.send(request(reply)).await.ok()?;
+        response.await.ok()
     }
 }
 
@@ -253,8 +245,13 @@ fn load_ledger(ledger: &Ledger, config: &WorkerConfig) -> Result<WorkerLedger, L
     }
 }
 
-type Lookup = (FrontendId, oneshot::Sender<Option<Launch>>);
-type TierStop = (Tier, oneshot::Sender<()>);
+/// A call of a [`Reconciler`], with the channel for its result.
+enum Request {
+    Apply(Order, Reply),
+    Running(FrontendId, oneshot::Sender<Option<Launch>>),
+    StopTier(Tier, oneshot::Sender<()>),
+}
+
 type Reply = oneshot::Sender<Result<(), StaleOrder>>;
 
 struct EventLoop<E> {
@@ -277,9 +274,7 @@ struct EventLoop<E> {
 
 /// The inputs of the event loop.
 struct Inbox {
-    orders: mpsc::Receiver<(Order, Reply)>,
-    lookups: mpsc::Receiver<Lookup>,
-    stops: mpsc::Receiver<TierStop>,
+    requests: mpsc::Receiver<Request>,
     outcomes: mpsc::Receiver<(FrontendId, Outcome)>,
     events: mpsc::Receiver<RuntimeEvent>,
     confirmations: watch::Receiver<BootTime>,
@@ -287,38 +282,29 @@ struct Inbox {
 }
 
 impl<E: Executor> EventLoop<E> {
-    async fn run(mut self, inbox: Inbox) {
-        let Inbox {
-            mut orders,
-            mut lookups,
-            mut stops,
-            mut outcomes,
-            mut events,
-            mut confirmations,
-            mut renewed,
-        } = inbox;
+    async fn run(mut self, mut inbox: Inbox) {
         loop {
             let wake = self.step().await;
             tokio::select! {
-                order = orders.recv() => match order {
-                    Some((order, reply_channel)) => self.apply(order, reply_channel),
+                request = inbox.requests.recv() => match request {
+                    Some(Request::Apply(order, reply)) => self.apply(order, reply),
+                    Some(Request::Running(id, reply)) => drop(reply.send(self.running(id))),
+                    Some(Request::StopTier(tier, reply)) => self.stop_tier(tier, reply),
                     None => return,
                 },
-                Some((id, outcome)) = outcomes.recv() => {
+                Some((id, outcome)) = inbox.outcomes.recv() => {
                     self.state.record_outcome(id, outcome, clock::now());
                     // Batch all available outcomes into one write.
-                    while let Ok((id, outcome)) = outcomes.try_recv() {
+                    while let Ok((id, outcome)) = inbox.outcomes.try_recv() {
                         self.state.record_outcome(id, outcome, clock::now());
                     }
                 }
-                Some((id, reply)) = lookups.recv() => drop(reply.send(self.running(id))),
-                Some((tier, reply)) = stops.recv() => self.stop_tier(tier, reply),
-                Some(event) = events.recv() => self.handle_event(event),
-                Ok(()) = confirmations.changed() => {
-                    let until = *confirmations.borrow_and_update();
+                Some(event) = inbox.events.recv() => self.handle_event(event),
+                Ok(()) = inbox.confirmations.changed() => {
+                    let until = *inbox.confirmations.borrow_and_update();
                     self.renew(until);
                 }
-                Some(until) = renewed.recv() => {
+                Some(until) = inbox.renewed.recv() => {
                     let remaining_ms = until.0.saturating_sub(BootTime::now().0);
                     self.state.record_lease(Instant::now() + Duration::from_millis(remaining_ms));
                 }
@@ -437,11 +423,7 @@ impl<E: Executor> EventLoop<E> {
             frontends,
         };
         let ledger = self.ledger.clone();
-        let write = tokio::task::spawn_blocking(move || ledger.write(&stored));
-        match write.await {
-            Ok(written) => written,
-            Err(panic) => std::panic::resume_unwind(panic.into_panic()),
-        }
+        blocking(move || ledger.write(&stored)).await
     }
 }
 

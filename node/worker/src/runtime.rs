@@ -49,7 +49,7 @@ use fleet_proto::internal::FrontendUsage;
 use fleet_proto::internal::WorkerMemory;
 use fleet_supervisor::{
     Capabilities, Client, EventKind, ExitStatus, ProcessExit, ProcessId, ProcessInfo, ProcessSpec,
-    Refusal, User,
+    Refusal, User, disk::ignore_absent,
 };
 use tokio::sync::mpsc;
 
@@ -192,10 +192,7 @@ impl Runtime {
         links: &LinkFile,
     ) -> Result<(), RuntimeError> {
         let path = self.containers.link_file(id);
-        match links.write(&path) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-            result => result.map_err(directories::failed("write", &path)),
-        }
+        ignore_absent(links.write(&path)).map_err(directories::failed("write", &path))
     }
 
     /// Starts a prepared main process and returns after its exec. It may have exited by then.

@@ -11,6 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use fleet_supervisor::disk::ignore_absent;
 use rustix::{
     fs::{CWD, StatVfsMountFlags, statvfs},
     io::Errno,
@@ -112,10 +113,7 @@ pub(super) fn attach(tree: OwnedFd, at: &Path) -> io::Result<()> {
 }
 
 fn create_writable_layer(spec: &Spec) -> io::Result<()> {
-    match fs::remove_dir_all(&spec.directory) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    ignore_absent(fs::remove_dir_all(&spec.directory))?;
     // Mode 0700, because the container can create set-user-id files, which no user of the host may
     // reach.
     fs::DirBuilder::new().mode(0o700).create(&spec.directory)?;

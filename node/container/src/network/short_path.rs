@@ -11,6 +11,7 @@ use std::os::fd::OwnedFd;
 use std::{fs, io};
 
 use fleet_model::port::Protocol;
+use fleet_supervisor::disk::ignore_absent;
 
 use super::links::{self, PATH_PREFIX};
 use super::listeners::Listeners;
@@ -135,15 +136,11 @@ pub(crate) fn rules<'a>(paths: impl Iterator<Item = &'a ShortPath>, redirections
 
 fn activate(interface: &str, peer: Ipv4Addr) -> io::Result<()> {
     // The rules cover only IPv4. The file does not exist on kernels without IPv6.
-    match fs::write(
-        format!("/proc/sys/net/ipv6/conf/{interface}/disable_ipv6"),
-        "1",
-    ) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => ip(&format!(
-            "link set {interface} arp off up\nroute add {peer} dev {interface}\n"
-        )),
-    }
+    let setting = format!("/proc/sys/net/ipv6/conf/{interface}/disable_ipv6");
+    ignore_absent(fs::write(setting, "1"))?;
+    ip(&format!(
+        "link set {interface} arp off up\nroute add {peer} dev {interface}\n"
+    ))
 }
 
 fn name(prefix: &str, peer: Ipv4Addr) -> String {

@@ -14,6 +14,7 @@ use std::{
     time::Duration,
 };
 
+use fleet_supervisor::disk::if_exists;
 use tokio::task::JoinHandle;
 
 /// The maximum size of a build's log: twice what the supervisor keeps for one build command.
@@ -135,11 +136,7 @@ impl Follower {
 }
 
 fn open(path: &Path) -> io::Result<Option<File>> {
-    match File::open(path) {
-        Ok(file) => Ok(Some(file)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
+    if_exists(File::open(path))
 }
 
 fn inode(file: &File) -> io::Result<u64> {
@@ -161,11 +158,7 @@ pub(super) fn read_chunk(path: &Path, offset: u64, limit: u64) -> io::Result<Vec
 /// Returns the offset after the first newline within the last `limit` bytes, or the start of those
 /// bytes if they have no newline. Returns 0 if the whole file fits into `limit`.
 pub(super) fn tail(path: &Path, limit: u64) -> io::Result<u64> {
-    let size = match fs::metadata(path) {
-        Ok(metadata) => metadata.len(),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
-        Err(error) => return Err(error),
-    };
+    let size = if_exists(fs::metadata(path))?.map_or(0, |file| file.len());
     let Some(begin) = size.checked_sub(limit).filter(|begin| *begin > 0) else {
         return Ok(0);
     };

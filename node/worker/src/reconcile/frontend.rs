@@ -17,7 +17,6 @@ use tokio::time::Instant;
 use super::{
     action::{Action, Next, StopReason},
     end::End,
-    listeners::ListenerSearch,
     next::{DesiredState, begin, next, waits_for_lease},
     ports::ChosenPorts,
     stage::{Outcome, Stage, StopAttempt},
@@ -196,15 +195,12 @@ impl Frontend {
     }
 
     pub(super) fn home_page_due(&self, check: &HealthCheck, now: Instant) -> Option<Duration> {
-        match &self.stage {
-            Stage::Running(running) => running.home_page_due(check, now),
-            _ => None,
-        }
+        self.stage.running()?.home_page_due(check, now)
     }
 
     /// Returns the status to report. `host` is the node's advertised host.
     pub(crate) fn status(&self, host: &str) -> FrontendStatus {
-        let extra = self.ports.extra.iter();
+        let (extra, running) = (self.ports.extra.iter(), self.stage.running());
         FrontendStatus {
             id: self.assignment.id,
             incarnation: self.assignment.incarnation,
@@ -226,16 +222,8 @@ impl Frontend {
             exit: self.stage.end().and_then(|end| end.exit.clone()),
             reason: self.reason(),
             based_on_index: self.based_on_index,
-            home_status: match &self.stage {
-                Stage::Running(running) => running.home.status,
-                _ => None,
-            },
-            listens: match &self.stage {
-                Stage::Running(running) => {
-                    running.listeners.as_ref().and_then(ListenerSearch::report)
-                }
-                _ => None,
-            },
+            home_status: running.and_then(|running| running.home.status),
+            listens: running.and_then(|running| running.listeners.as_ref()?.report()),
         }
     }
 

@@ -71,7 +71,7 @@ impl ChosenPorts {
         // bind of such a number is redirected, even if it is also one of the node ports.
         let is_declared = |number: &u16| assignment.ports.iter().any(|p| p.number == *number);
         let undeclared = || candidates(assignment, range).filter(|number| !is_declared(number));
-        let binding = if has_own_network(assignment) {
+        let binding = if assignment.has_own_network() {
             Binding::Loopback
         } else {
             Binding::Node
@@ -125,7 +125,7 @@ impl ChosenPorts {
         for destination in assignment
             .destinations
             .iter()
-            .filter(|_| has_own_network(assignment))
+            .filter(|_| assignment.has_own_network())
         {
             let udp = destination
                 .ports
@@ -190,7 +190,7 @@ impl ChosenPorts {
                 destinations: assignment.destinations.clone(),
                 loopback_ports: self.loopback.iter().filter(is_permitted).cloned().collect(),
             },
-            has_own_network: has_own_network(assignment),
+            has_own_network: assignment.has_own_network(),
             exposed: match self.binding {
                 Binding::Loopback => BTreeSet::new(),
                 // The other ports of an agent service are public on purpose.
@@ -222,10 +222,6 @@ impl ChosenPorts {
         let extra = extra.map(|(port, &number)| TransportPort { number, ..*port });
         extra.chain(self.main.map(TransportPort::tcp))
     }
-}
-
-fn has_own_network(assignment: &Assignment) -> bool {
-    assignment.image.is_some() && !assignment.agent
 }
 
 /// Returns all ports of `range`, in the order of preference.

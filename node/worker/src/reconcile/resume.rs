@@ -5,11 +5,7 @@
 //! the node went down is marked to be started again, unless it is a job or a singleton.
 
 use fleet_local::clock::Now;
-use fleet_model::{
-    Cause,
-    process::assignment::{Assignment, FrontendStatus},
-    process::frontend::Phase,
-};
+use fleet_model::{Cause, process::assignment::Assignment, process::frontend::Phase};
 
 use super::{
     action::StopReason,
@@ -30,35 +26,23 @@ use crate::{
 /// `same_boot` is false if the machine has rebooted or `fleetd stop` has run since an agent wrote
 /// the ledger.
 pub(crate) fn resume(
-    stored: LedgerFrontend,
+    mut stored: LedgerFrontend,
     inventory_state: Option<InventoryState>,
     same_boot: bool,
     now: Now,
 ) -> Result<Frontend, ValidationError> {
-    let (assignment, status) = (validate(stored.assignment)?, stored.status);
-    let index = status.based_on_index;
-    let phase = status.phase;
-    let since = status.since_unix_ms;
+    stored.assignment = validate(stored.assignment)?;
+    let index = stored.status.based_on_index;
+    let phase = stored.status.phase;
+    let since = stored.status.since_unix_ms;
     let started = match &inventory_state {
         Some(InventoryState::Running {
             started_unix_ms, ..
         }) => *started_unix_ms,
         _ => stored.started_unix_ms,
     };
-    let requested = RequestedStarts {
-        init: stored.init_requested,
-        start: stored.start_requested,
-        seen_running: started != 0,
-    };
-    let stage = stage(
-        &status,
-        requested,
-        inventory_state,
-        same_boot,
-        &assignment,
-        now,
-    );
-    let mut frontend = Frontend::accept(assignment, index, now);
+    let stage = stage(&stored, inventory_state, same_boot, now);
+    let mut frontend = Frontend::accept(stored.assignment, index, now);
     if stored.gone {
         frontend.remove(index);
     }
@@ -69,25 +53,13 @@ pub(crate) fn resume(
     Ok(frontend.resumed(stage, phase, since, started, now))
 }
 
-/// The starts that the previous agent requested, or was about to request.
-#[derive(Clone, Copy)]
-struct RequestedStarts {
-    /// The start of the init step.
-    init: bool,
-    /// The start of the main process.
-    start: bool,
-    /// The runtime reported the frontend as running.
-    seen_running: bool,
-}
-
 fn stage(
-    status: &FrontendStatus,
-    requested: RequestedStarts,
+    stored: &LedgerFrontend,
     inventory_state: Option<InventoryState>,
     same_boot: bool,
-    assignment: &Assignment,
     now: Now,
 ) -> Stage {
+    let (assignment, status) = (&stored.assignment, &stored.status);
     let phase = status.phase;
     if matches!(phase, Phase::Stopped | Phase::Failed) {
         let exit = status.exit.clone();
@@ -106,8 +78,9 @@ fn stage(
         Some(InventoryState::Running { .. }) => false,
         None => !same_boot,
     };
-    let was_interrupted =
-        node_was_down && (requested.init || requested.start) && phase != Phase::Stopping;
+    let was_interrupted = node_was_down
+        && (stored.init_requested || stored.start_requested)
+        && phase != Phase::Stopping;
     // Do not restart a job: it may have run even if the runtime has no record of it.
     if was_interrupted && assignment.job.is_some() {
         return Stage::Ended(match inventory_state {
@@ -121,7 +94,7 @@ fn stage(
         };
     }
     // The init step was in progress. After a reboot, its result is lost.
-    if requested.init && !requested.start {
+    if stored.init_requested && !stored.start_requested {
         return match same_boot {
             true => Stage::Initialising { in_flight: false },
             false => Stage::Ended(end_without_status(phase, same_boot)),
@@ -147,7 +120,7 @@ fn stage(
         // process. Start from the beginning. If the request is still in flight, repeating it is
         // harmless.
         None | Some(InventoryState::OnlyStep { .. })
-            if !requested.seen_running && phase != Phase::Stopping =>
+            if stored.started_unix_ms == 0 && phase != Phase::Stopping =>
         {
             Stage::Accepted
         }

@@ -189,59 +189,34 @@ impl Stage {
             }
             (
                 Stage::Stopping {
-                    stop_reason,
-                    exited,
-                    ..
-                },
-                Outcome::Stopped(exit),
-            ) => Stage::Ended(stop_reason.end(exited.unwrap_or(exit))),
-            (
-                Stage::Stopping {
-                    stop_reason,
-                    exited: Some(exit),
-                    ..
-                },
-                Outcome::StopFailed { .. },
-            ) => Stage::Ended(stop_reason.end(exit)),
-            (
-                Stage::Stopping {
                     pid,
                     stop_reason,
-                    exited,
-                    ..
+                    mut attempt,
+                    mut exited,
                 },
-                Outcome::StopFailed { .. },
+                outcome,
             ) => {
-                let attempt = StopAttempt::RetryAt(now.instant + RETRY);
-                Stage::Stopping {
-                    pid,
-                    stop_reason,
-                    attempt,
-                    exited,
+                match outcome {
+                    Outcome::Stopped(exit) => {
+                        return Stage::Ended(stop_reason.end(exited.unwrap_or(exit)));
+                    }
+                    Outcome::StopFailed { .. } => {
+                        attempt = StopAttempt::RetryAt(now.instant + RETRY)
+                    }
+                    Outcome::Exited(exit) => exited = Some(exit),
+                    _ => {}
+                }
+                match (attempt, exited) {
+                    // An exit takes effect only while no stop is in flight.
+                    (StopAttempt::RetryAt(_), Some(exit)) => Stage::Ended(stop_reason.end(exit)),
+                    (attempt, exited) => Stage::Stopping {
+                        pid,
+                        stop_reason,
+                        attempt,
+                        exited,
+                    },
                 }
             }
-            (
-                Stage::Stopping {
-                    stop_reason,
-                    attempt: StopAttempt::RetryAt(_),
-                    ..
-                },
-                Outcome::Exited(exit),
-            ) => Stage::Ended(stop_reason.end(exit)),
-            (
-                Stage::Stopping {
-                    pid,
-                    stop_reason,
-                    attempt: StopAttempt::InFlight,
-                    ..
-                },
-                Outcome::Exited(exit),
-            ) => Stage::Stopping {
-                pid,
-                stop_reason,
-                attempt: StopAttempt::InFlight,
-                exited: Some(exit),
-            },
             (Stage::Cleaning(end), Outcome::Cleaned) => Stage::Clean(end),
             (Stage::Cleaning(end), Outcome::CleanFailed { .. }) => Stage::CleanFailed {
                 end,
@@ -262,10 +237,9 @@ impl Stage {
         }
     }
 
-    /// Returns when this agent started or adopted the running process.
-    pub(crate) fn started_or_adopted_at(&self) -> Option<Instant> {
+    pub(crate) fn running(&self) -> Option<&Running> {
         match self {
-            Stage::Running(running) => Some(running.since.instant),
+            Stage::Running(running) => Some(running),
             _ => None,
         }
     }

@@ -255,7 +255,8 @@ impl WorkerState {
                 // A step of the frontend still has to be stopped.
                 (Stage::Stopping { .. }, Some(InventoryState::OnlyStep { .. })) => {}
                 (stage, Some(InventoryState::OnlyStep { .. }) | None) => {
-                    let since = stage.started_or_adopted_at();
+                    // When this agent started or adopted the process.
+                    let since = stage.running().map(|running| running.since.instant);
                     if stage.start_requested() && since.is_none_or(|since| since < listed_at) {
                         ended.push((*id, ProcessExit::default()));
                     }

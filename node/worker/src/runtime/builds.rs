@@ -9,6 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use fleet_images::tree::set_owner;
 use fleet_model::{
     manifest::Compute,
     process::{assignment::Limits, rank::Rank},
@@ -16,13 +17,13 @@ use fleet_model::{
 use fleet_supervisor::{ProcessExit, ProcessSpec};
 
 use super::{
-    Runtime, command, environment,
+    Runtime, command, directories, environment,
     isolation::{self, Owner},
     limits::with_defaults,
 };
 use crate::{
     build_runtime::{BUILD_IMAGE, BuildKey, BuildRuntime, BuildStep, SOURCE_TREE_DIR},
-    error::RuntimeError,
+    error::{RuntimeError, blocking},
     process_ids::{build_key, build_step_id},
 };
 
@@ -93,12 +94,9 @@ impl BuildRuntime for Runtime {
             return Ok(());
         };
         let tree = directory.join(SOURCE_TREE_DIR);
-        let changed =
-            tokio::task::spawn_blocking(move || super::directories::chown_tree(&tree, user));
-        match changed.await {
-            Ok(changed) => changed,
-            Err(error) => Err(RuntimeError::Unavailable(Box::new(error))),
-        }
+        let failed = directories::failed("change the owner of", &tree);
+        let changed = blocking(move || set_owner(&tree, user.uid, user.gid)).await;
+        changed.map_err(failed)
     }
 
     async fn run(&self, step: BuildStep) -> Result<ProcessExit, RuntimeError> {

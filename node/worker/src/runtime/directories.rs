@@ -189,21 +189,10 @@ pub(super) fn remove_owned(
     Ok(())
 }
 
-/// Makes `user` the owner of a whole tree. No process may modify the tree meanwhile.
-pub(super) fn chown_tree(tree: &Path, user: User) -> Result<(), RuntimeError> {
-    std::os::unix::fs::lchown(tree, Some(user.uid), Some(user.gid))
-        .map_err(failed("change the owner of", tree))?;
-    let metadata = fs::symlink_metadata(tree).map_err(failed("inspect", tree))?;
-    if metadata.is_dir() {
-        for entry in fs::read_dir(tree).map_err(failed("read directory", tree))? {
-            let entry = entry.map_err(failed("read directory", tree))?;
-            chown_tree(&entry.path(), user)?;
-        }
-    }
-    Ok(())
-}
-
-pub(super) fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> RuntimeError {
+pub(super) fn failed(
+    action: &'static str,
+    path: &Path,
+) -> impl FnOnce(io::Error) -> RuntimeError + use<> {
     let path = path.to_owned();
     move |source| RuntimeError::Files {
         action,

@@ -1,17 +1,21 @@
 //! Connects one side of a copy, which blocks, with the gRPC streams from and to the control node.
 
 use std::{
-    io::{self, BufWriter, Read, Write},
+    io::{self, BufWriter, Write},
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 use fleet_images::volume::copy::{Link, Progress};
 use fleet_proto::internal::{CopyRequest, CopyResponse};
 use futures::{Stream, StreamExt as _};
 use tokio::{sync::mpsc, time::timeout};
-use tokio_util::sync::CancellationToken;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::{
+    io::{StreamReader, SyncIoBridge},
+    sync::CancellationToken,
+};
 use tonic::Status;
 
 use crate::error::blocking;
@@ -38,10 +42,12 @@ pub(super) async fn run<T: Send + 'static>(
     let (to_work, input) = mpsc::channel(QUEUED_CHUNKS);
     let (output, from_work) = mpsc::channel(QUEUED_CHUNKS);
     let progress = Arc::new(Progress::default());
+    let input = ReceiverStream::new(input).map(io::Result::Ok);
+    let mut input = SyncIoBridge::new(StreamReader::new(input));
     let shared = progress.clone();
     let work = blocking(move || {
         work(Link {
-            input: &mut Input(input, Bytes::new()),
+            input: &mut input,
             output: &mut BufWriter::with_capacity(CHUNK_BYTES, Output(output)),
             progress: &shared,
         })
@@ -93,18 +99,6 @@ async fn send(mut from_work: mpsc::Receiver<Bytes>, responses: &Responses, progr
         if is_last || sent.is_err() {
             return;
         }
-    }
-}
-
-/// The received chunks, and the unread part of the current one.
-struct Input(mpsc::Receiver<Bytes>, Bytes);
-
-impl Read for Input {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.1.is_empty() {
-            self.1 = self.0.blocking_recv().unwrap_or_default();
-        }
-        (&mut self.1).reader().read(buffer)
     }
 }
 

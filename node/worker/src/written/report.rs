@@ -115,8 +115,8 @@ fn encode(layers: Vec<Layer>) -> Vec<Bytes> {
 }
 
 impl WritableLayers {
-    /// Returns the ended layers that the leader has not taken over. It never does so below format
-    /// level 5, so this also deletes them at the end of their period, or for a full disk.
+    /// Returns the ended layers that the leader has not taken over. The leader may be out of
+    /// reach, so this also deletes them at the end of their period, or for a full disk.
     fn unrecorded(&self) -> Vec<Layer> {
         let root = self.ended_root();
         let mut all = Vec::from_iter(ended_in(&root).map(|it| it.0));

@@ -21,9 +21,9 @@ use tonic::Status;
 use self::download::Download;
 use super::{
     Agent,
-    init::create_cluster,
+    init::{check_can_create_cluster, create_cluster},
     membership::{MembershipError, already_member, check_name},
-    restore::{blocking, check_can_restore, write_log},
+    restore::{blocking, write_log},
 };
 
 pub(super) type Responses = mpsc::Sender<Result<BucketRestoreResponse, Status>>;
@@ -44,7 +44,7 @@ pub(super) async fn restore(
         let result = repeat(&node, &repository, &source.backup).await?;
         return Ok((node, result));
     }
-    check_can_restore(agent).await?;
+    check_can_create_cluster(agent).await?;
     let mut result = BucketRestoreResult::default();
     let fetch = Box::pin(fetch(
         agent,

@@ -38,20 +38,14 @@ pub(super) async fn init(
     let name = or_default(name, &settings.name);
     let domain = or_default(domain, &settings.domain);
     let domain = check::cluster_domain(&domain).map_err(|_| MembershipError::Domain(domain))?;
-    if let Some(node) = agent.node.borrow().clone() {
-        let is_repeated_call = node.identity.node_id == FIRST_NODE
-            && node.identity.name == name
-            && node.identity.domain == domain;
-        return if is_repeated_call {
-            Ok(node)
-        } else {
-            Err(already_member(&node))
-        };
+    if let Some(node) = agent.node.borrow().clone()
+        && node.identity.node_id == FIRST_NODE
+        && node.identity.name == name
+        && node.identity.domain == domain
+    {
+        return Ok(node);
     }
-    if !settings.roles.has(Role::Control) {
-        return Err(MembershipError::NeedsControl);
-    }
-    own_address::check(settings).await?;
+    check_can_create_cluster(agent).await?;
     let identity = Identity {
         version: Identity::VERSION,
         cluster_id: new_cluster_id(),
@@ -68,6 +62,16 @@ pub(super) async fn init(
         &read_or_generate_cluster_key(&agent.paths)?,
         FirstStart::Bootstrap,
     )
+}
+
+pub(super) async fn check_can_create_cluster(agent: &Agent) -> Result<(), MembershipError> {
+    if let Some(node) = agent.node.borrow().clone() {
+        return Err(already_member(&node));
+    }
+    if !agent.settings.roles.has(Role::Control) {
+        return Err(MembershipError::NeedsControl);
+    }
+    Ok(own_address::check(&agent.settings).await?)
 }
 
 /// Makes this node the only member of a new cluster. Generates and stores the CA, this node's

@@ -4,6 +4,7 @@ use std::{io, path::Path, sync::Arc, time::Duration};
 
 use fleet_local::config::{Endpoint, Identity, Node, Paths, Peers};
 use fleet_proto::{internal as wire, internal::membership_client::MembershipClient};
+use fleet_supervisor::disk::ignore_absent;
 use fleet_trust::ExpectedPeer;
 use tokio::time::{Instant, sleep};
 use tonic::{
@@ -238,11 +239,8 @@ fn delete_data(paths: &Paths, log_epoch: u64) -> Result<(), MembershipError> {
 }
 
 fn remove(path: &Path, remove: impl Fn(&Path) -> io::Result<()>) -> Result<(), MembershipError> {
-    match remove(path) {
-        Err(source) if source.kind() != io::ErrorKind::NotFound => Err(MembershipError::Remove {
-            path: path.to_owned(),
-            source,
-        }),
-        _ => Ok(()),
-    }
+    ignore_absent(remove(path)).map_err(|source| MembershipError::Remove {
+        path: path.to_owned(),
+        source,
+    })
 }

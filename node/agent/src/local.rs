@@ -14,7 +14,7 @@ use fleet_proto::v1::{
     self,
     local_server::{Local, LocalServer},
 };
-use fleet_supervisor::{Phase, ProcessInfo};
+use fleet_supervisor::{Phase, ProcessInfo, disk::ignore_absent};
 use fleet_trust::Fingerprint;
 use prost::Message as _;
 use tokio::{net::UnixListener, sync::mpsc, task::JoinHandle};
@@ -39,12 +39,7 @@ pub(super) fn serve(agent: Arc<Agent>) -> anyhow::Result<JoinHandle<anyhow::Resu
     let failed = || format!("failed listening on {}", path.display());
     // A killed agent leaves its socket behind. This agent holds the lock file of the data
     // directory, which guarantees that no other agent is running.
-    match std::fs::remove_file(&path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            return Err(error).with_context(failed);
-        }
-        _ => {}
-    }
+    ignore_absent(std::fs::remove_file(&path)).with_context(failed)?;
     let listener = UnixListener::bind(&path).with_context(failed)?;
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).with_context(failed)?;
     let server = Server::builder()
@@ -68,10 +63,8 @@ impl Local for Service {
         call: Request<v1::InitRequest>,
     ) -> Result<Response<v1::InitResponse>, Status> {
         let request = call.into_inner();
-        check_name(&request.name).map_err(status)?;
-        let node = init::init(&self.0, &request.name, &request.domain)
-            .await
-            .map_err(status)?;
+        check_name(&request.name)?;
+        let node = init::init(&self.0, &request.name, &request.domain).await?;
         wait_ready(&node).await;
         Ok(Response::new(init_response(&node)))
     }
@@ -81,8 +74,8 @@ impl Local for Service {
         call: Request<v1::JoinRequest>,
     ) -> Result<Response<v1::JoinResponse>, Status> {
         let request = call.into_inner();
-        check_name(&request.name).map_err(status)?;
-        let node = join(&self.0, request).await.map_err(status)?;
+        check_name(&request.name)?;
+        let node = join(&self.0, request).await?;
         wait_ready(&node).await;
         let address = match node.settings.roles.has(Role::Control) {
             true => node.settings.advertise.to_string(),
@@ -108,9 +101,7 @@ impl Local for Service {
         let request = call.into_inner();
         let agent = self.0.clone();
         Ok(stream_progress(async move |progress| {
-            leave(&agent, request.request_id, request.force, &progress)
-                .await
-                .map_err(status)
+            Ok(leave(&agent, request.request_id, request.force, &progress).await?)
         }))
     }
 
@@ -160,7 +151,7 @@ impl Local for Service {
         &self,
         call: Request<tonic::Streaming<v1::RestoreRequest>>,
     ) -> Result<Response<v1::RestoreResponse>, Status> {
-        let restored = restore(&self.0, call.into_inner()).await.map_err(status)?;
+        let restored = restore(&self.0, call.into_inner()).await?;
         wait_ready(&restored.node).await;
         Ok(Response::new(v1::RestoreResponse {
             founded: Some(init_response(&restored.node)),
@@ -183,7 +174,7 @@ impl Local for Service {
                     let part = Some(v1::bucket_restore_response::Part::Result(result));
                     Ok(v1::BucketRestoreResponse { part })
                 }
-                Err(error) => Err(status(error)),
+                Err(error) => Err(error.into()),
             };
             // The client can disconnect at any time.
             let _ = responses.send(last).await;
@@ -198,34 +189,9 @@ impl Local for Service {
         let agent = self.0.clone();
         // Recovery runs in a separate task, so that it completes even if the client disconnects.
         let recovered = tokio::spawn(async move { recover(&agent).await }).await;
-        let recovered = recovered
-            .map_err(|error| Status::internal(error.to_string()))?
-            .map_err(status)?;
-        wait_ready(&recovered.node).await;
-        let identity = &recovered.node.identity;
-        let damage = recovered.damage.unwrap_or_default();
-        Ok(Response::new(v1::RecoverResponse {
-            cluster_id: identity.cluster_id.clone(),
-            node_id: identity.node_id,
-            name: identity.name.clone(),
-            last_index: recovered.last_index,
-            damage: damage.reason,
-            lost_entries: damage.lost_entries,
-            index: recovered.new_log.index,
-            state_hash: recovered.new_log.state_hash,
-            // The number of times that a restore or recovery has started a new Raft log.
-            generation: identity.log_epoch,
-            removed: recovered
-                .removed
-                .iter()
-                .map(|(id, address)| format!("{id} at {address}"))
-                .collect(),
-            set_aside: recovered
-                .old_directories
-                .iter()
-                .map(|path| path.display().to_string())
-                .collect(),
-        }))
+        let (node, response) = recovered.map_err(|error| Status::internal(error.to_string()))??;
+        wait_ready(&node).await;
+        Ok(Response::new(response))
     }
 
     type ReconnectStream = ProgressStream;
@@ -234,7 +200,7 @@ impl Local for Service {
         &self,
         call: Request<v1::ReconnectRequest>,
     ) -> Result<Response<Self::ReconnectStream>, Status> {
-        let node = require_member(&self.0).map_err(status)?;
+        let node = require_member(&self.0)?;
         Ok(stream_progress(async move |progress| {
             reconnect(&node, &call.get_ref().addresses, &progress).await
         }))
@@ -246,7 +212,7 @@ impl Local for Service {
         &self,
         _: Request<v1::ReplaceIngressRequest>,
     ) -> Result<Response<Self::ReplaceIngressStream>, Status> {
-        let node = require_member(&self.0).map_err(status)?;
+        let node = require_member(&self.0)?;
         if !node.settings.roles.has(Role::Ingress) {
             return Err(Status::failed_precondition("this node has no ingress"));
         }
@@ -363,101 +329,103 @@ fn managed_process(process: &ProcessInfo) -> v1::LocalProcess {
     }
 }
 
-/// Converts an error to a status with a reason and a hint.
-fn status(error: MembershipError) -> Status {
-    let (code, reason, hint) = match &error {
-        MembershipError::Identity(IdentityError::Taken { .. }) => (
-            Code::FailedPrecondition,
-            "ALREADY_MEMBER",
-            "leave first: fleet node leave",
-        ),
-        MembershipError::NotAMember => (
-            Code::FailedPrecondition,
-            "NOT_A_MEMBER",
-            "fleet node init, or fleet node join",
-        ),
-        MembershipError::NeedsControl => (
-            Code::FailedPrecondition,
-            "NEEDS_CONTROL",
-            "add control to the roles of this node",
-        ),
-        MembershipError::Address(error) => {
-            (Code::FailedPrecondition, "UNUSABLE_ADDRESS", error.hint())
-        }
-        MembershipError::Quorum { .. } => (
-            Code::FailedPrecondition,
-            "QUORUM",
-            "fleet cluster status shows what is wrong; nodes that will never come back are removed \
+/// Adds a reason and a hint.
+impl From<MembershipError> for Status {
+    fn from(error: MembershipError) -> Self {
+        let (code, reason, hint) = match &error {
+            MembershipError::Identity(IdentityError::Taken { .. }) => (
+                Code::FailedPrecondition,
+                "ALREADY_MEMBER",
+                "leave first: fleet node leave",
+            ),
+            MembershipError::NotAMember => (
+                Code::FailedPrecondition,
+                "NOT_A_MEMBER",
+                "fleet node init, or fleet node join",
+            ),
+            MembershipError::NeedsControl => (
+                Code::FailedPrecondition,
+                "NEEDS_CONTROL",
+                "add control to the roles of this node",
+            ),
+            MembershipError::Address(error) => {
+                (Code::FailedPrecondition, "UNUSABLE_ADDRESS", error.hint())
+            }
+            MembershipError::Quorum { .. } => (
+                Code::FailedPrecondition,
+                "QUORUM",
+                "fleet cluster status shows what is wrong; nodes that will never come back are removed \
              by fleet node remove",
-        ),
-        MembershipError::Domain(_) => (
-            Code::InvalidArgument,
-            "INVALID_DOMAIN",
-            "apps get subdomains of it",
-        ),
-        MembershipError::NoControl => (
-            Code::FailedPrecondition,
-            "NEEDS_CONTROL",
-            "recover from a node with the control role",
-        ),
-        MembershipError::Backup(_) => (
-            Code::FailedPrecondition,
-            "BAD_BACKUP",
-            "nothing was changed; use another backup file",
-        ),
-        MembershipError::Bucket(error) => return error.clone().into(),
-        MembershipError::Blobs(_) => (
-            Code::FailedPrecondition,
-            "NO_SPACE",
-            "free some space or use a larger disk, and run the command again",
-        ),
-        MembershipError::OtherBackup { .. } => (
-            Code::FailedPrecondition,
-            "ALREADY_MEMBER",
-            "to continue with it, name its backup with --backup; to start again: fleet node leave --force",
-        ),
-        MembershipError::Interrupted => (Code::Cancelled, "INTERRUPTED", ""),
-        MembershipError::Identity(_) => (Code::FailedPrecondition, "IDENTITY", ""),
-        MembershipError::Name(_) | MembershipError::Roles(_) => {
-            (Code::InvalidArgument, "INVALID", "")
-        }
-        MembershipError::Token(_) => (
-            Code::InvalidArgument,
-            "INVALID_TOKEN",
-            "copy the whole token, or create a new one: fleet node token create",
-        ),
-        MembershipError::NoAddress => (
-            Code::InvalidArgument,
-            "NO_ADDRESS",
-            "fleet node join HOST:PORT --token TOKEN",
-        ),
-        MembershipError::Unreachable(_) => (
-            Code::Unavailable,
-            "UNREACHABLE",
-            "use the address and port of a control node of the cluster that issued the token; it must not listen only on loopback",
-        ),
-        MembershipError::Refused(status) => {
-            let details = status.details().to_vec().into();
-            return Status::with_details(status.code(), error.to_string(), details);
-        }
-        MembershipError::NewLog(_)
-        | MembershipError::Supervisor(_)
-        | MembershipError::Location(_)
-        | MembershipError::FirstStart(_)
-        | MembershipError::Trust(_)
-        | MembershipError::Keys(_)
-        | MembershipError::NoCertificate
-        | MembershipError::Peers(_)
-        | MembershipError::Read(_)
-        | MembershipError::Remove { .. } => {
-            (Code::Internal, "INTERNAL", "see the log of the agent")
-        }
-    };
-    let detail = v1::ErrorDetail {
-        reason: reason.to_owned(),
-        hint: hint.to_owned(),
-        ..v1::ErrorDetail::default()
-    };
-    let message = format!("{:#}", anyhow::Error::from(error));
-    Status::with_details(code, message, detail.encode_to_vec().into())
+            ),
+            MembershipError::Domain(_) => (
+                Code::InvalidArgument,
+                "INVALID_DOMAIN",
+                "apps get subdomains of it",
+            ),
+            MembershipError::NoControl => (
+                Code::FailedPrecondition,
+                "NEEDS_CONTROL",
+                "recover from a node with the control role",
+            ),
+            MembershipError::Backup(_) => (
+                Code::FailedPrecondition,
+                "BAD_BACKUP",
+                "nothing was changed; use another backup file",
+            ),
+            MembershipError::Bucket(error) => return error.clone().into(),
+            MembershipError::Blobs(_) => (
+                Code::FailedPrecondition,
+                "NO_SPACE",
+                "free some space or use a larger disk, and run the command again",
+            ),
+            MembershipError::OtherBackup { .. } => (
+                Code::FailedPrecondition,
+                "ALREADY_MEMBER",
+                "to continue with it, name its backup with --backup; to start again: fleet node leave --force",
+            ),
+            MembershipError::Interrupted => (Code::Cancelled, "INTERRUPTED", ""),
+            MembershipError::Identity(_) => (Code::FailedPrecondition, "IDENTITY", ""),
+            MembershipError::Name(_) | MembershipError::Roles(_) => {
+                (Code::InvalidArgument, "INVALID", "")
+            }
+            MembershipError::Token(_) => (
+                Code::InvalidArgument,
+                "INVALID_TOKEN",
+                "copy the whole token, or create a new one: fleet node token create",
+            ),
+            MembershipError::NoAddress => (
+                Code::InvalidArgument,
+                "NO_ADDRESS",
+                "fleet node join HOST:PORT --token TOKEN",
+            ),
+            MembershipError::Unreachable(_) => (
+                Code::Unavailable,
+                "UNREACHABLE",
+                "use the address and port of a control node of the cluster that issued the token; it must not listen only on loopback",
+            ),
+            MembershipError::Refused(status) => {
+                let details = status.details().to_vec().into();
+                return Status::with_details(status.code(), error.to_string(), details);
+            }
+            MembershipError::NewLog(_)
+            | MembershipError::Supervisor(_)
+            | MembershipError::Location(_)
+            | MembershipError::FirstStart(_)
+            | MembershipError::Trust(_)
+            | MembershipError::Keys(_)
+            | MembershipError::NoCertificate
+            | MembershipError::Peers(_)
+            | MembershipError::Read(_)
+            | MembershipError::Remove { .. } => {
+                (Code::Internal, "INTERNAL", "see the log of the agent")
+            }
+        };
+        let detail = v1::ErrorDetail {
+            reason: reason.to_owned(),
+            hint: hint.to_owned(),
+            ..v1::ErrorDetail::default()
+        };
+        let message = format!("{:#}", anyhow::Error::from(error));
+        Status::with_details(code, message, detail.encode_to_vec().into())
+    }
 }

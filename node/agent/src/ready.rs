@@ -8,7 +8,7 @@ use fleet_local::{
     trust::Trust,
 };
 use fleet_trust::ExpectedPeer;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{sleep, timeout};
 use tonic::transport::Endpoint as Transport;
 use tonic_health::pb::{
     HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
@@ -27,14 +27,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// init` and `join` succeed either way, because their files are written and this process keeps
 /// trying to start the control process.
 pub(super) async fn wait_for_control(node: &Node) -> bool {
-    let deadline = Instant::now() + READY_TIMEOUT;
-    while Instant::now() < deadline {
-        if let Ok(true) = timeout_at(deadline, is_serving(node)).await {
-            return true;
+    let serving = async {
+        while !is_serving(node).await {
+            sleep(POLL_INTERVAL).await;
         }
-        sleep(POLL_INTERVAL).await;
-    }
-    false
+    };
+    timeout(READY_TIMEOUT, serving).await.is_ok()
 }
 
 /// Returns whether a control process of this cluster responds at `address`, even if it is not
@@ -51,7 +49,7 @@ pub(super) async fn can_vote(trust: &Trust, address: &Endpoint) -> bool {
 
 async fn voter_status(trust: &Trust, address: &Endpoint) -> Option<ServingStatus> {
     let check = health(trust, address, ExpectedPeer::Control, VOTER_SERVICE);
-    tokio::time::timeout(RESPONSE_TIMEOUT, check).await.ok()?
+    timeout(RESPONSE_TIMEOUT, check).await.ok()?
 }
 
 async fn is_serving(node: &Node) -> bool {

@@ -6,38 +6,29 @@
 
 use std::sync::Arc;
 
-use fleet_control::recovery::{self, NewLog};
+use fleet_control::recovery;
 use fleet_local::{
     config::{Endpoint, FirstStart, Node, Peers},
     trust::Trust,
 };
 use fleet_model::cluster::node::Role;
-use fleet_raft::Damage;
+use fleet_proto::v1::RecoverResponse;
 use futures::future::join_all;
 
 use super::{
     Agent,
     membership::{MembershipError, require_member},
     ready,
+    restore::blocking,
 };
 
-pub(super) struct RecoverySummary {
-    pub(super) node: Arc<Node>,
-    pub(super) new_log: NewLog,
-    /// The index of the last intact entry of the old log.
-    pub(super) last_index: u64,
-    /// Set if the old log could not be read to its end.
-    pub(super) damage: Option<Damage>,
-    /// The ids and addresses of the voters that are no longer members.
-    pub(super) removed: Vec<(u64, String)>,
-    pub(super) old_directories: Vec<std::path::PathBuf>,
-}
-
-/// Makes this node the only voter of its cluster.
+/// Makes this node the only voter of its cluster. Returns the node with its new identity.
 ///
 /// # Errors [`MembershipError::Quorum`] if a quorum still responds. After any error, the control
 /// process runs with the old store.
-pub(super) async fn recover(agent: &Agent) -> Result<RecoverySummary, MembershipError> {
+pub(super) async fn recover(
+    agent: &Agent,
+) -> Result<(Arc<Node>, RecoverResponse), MembershipError> {
     let _lock = agent.membership_lock.lock().await;
     let node = require_member(agent)?;
     if !node.settings.roles.has(Role::Control) {
@@ -54,7 +45,7 @@ pub(super) async fn recover(agent: &Agent) -> Result<RecoverySummary, Membership
     agent.node.send_replace(None);
     let result = start_new_epoch(agent, &node).await;
     let next = match &result {
-        Ok(recovered) => recovered.node.clone(),
+        Ok((recovered, _)) => recovered.clone(),
         Err(_) => node,
     };
     agent.node.send_replace(Some(next));
@@ -64,7 +55,7 @@ pub(super) async fn recover(agent: &Agent) -> Result<RecoverySummary, Membership
 async fn start_new_epoch(
     agent: &Agent,
     node: &Arc<Node>,
-) -> Result<RecoverySummary, MembershipError> {
+) -> Result<(Arc<Node>, RecoverResponse), MembershipError> {
     agent.processes.stop_control().await?;
     let log = {
         let node = node.clone();
@@ -97,7 +88,7 @@ async fn start_new_epoch(
     .await?;
     let mut next = Node::clone(node);
     next.identity.log_epoch += 1;
-    let (last_index, damage) = (log.last_index, log.damage.clone());
+    let (last_index, damage) = (log.last_index, log.damage.clone().unwrap_or_default());
     let (new_log, next) = blocking(move || {
         let new_log = log.recover(&next.settings, &next.identity);
         Ok((new_log.map_err(MembershipError::NewLog)?, next))
@@ -113,14 +104,26 @@ async fn start_new_epoch(
     .write(&paths)
     .map_err(MembershipError::FirstStart)?;
     next.identity.replace(&paths)?;
-    Ok(RecoverySummary {
-        node: Arc::new(next),
-        new_log,
+    let removed = others
+        .iter()
+        .map(|(id, address)| format!("{id} at {address}"));
+    let old_directories = recovery::log_directories(node).into_iter();
+    let response = RecoverResponse {
+        cluster_id: next.identity.cluster_id.clone(),
+        node_id: own,
+        name: next.identity.name.clone(),
         last_index,
-        damage,
-        removed: others,
-        old_directories: recovery::log_directories(node),
-    })
+        damage: damage.reason,
+        lost_entries: damage.lost_entries,
+        index: new_log.index,
+        state_hash: new_log.state_hash,
+        generation: log_epoch,
+        removed: removed.collect(),
+        set_aside: old_directories
+            .map(|path| path.display().to_string())
+            .collect(),
+    };
+    Ok((Arc::new(next), response))
 }
 
 /// Fails if a majority of the voters responds. `others` are checked over the network. `own_voters`
@@ -143,11 +146,4 @@ async fn ensure_quorum_is_lost(
         return Err(MembershipError::Quorum { responding, voters });
     }
     Ok(())
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, MembershipError> + Send + 'static,
-) -> Result<T, MembershipError> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| MembershipError::NewLog(error.into()))?
 }

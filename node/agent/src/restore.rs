@@ -10,7 +10,7 @@ use fleet_local::{
     config::{FirstStart, Identity, Node},
     trust::{PURPOSES, read_or_generate_cluster_key},
 };
-use fleet_model::{State, cluster::node::Role};
+use fleet_model::State;
 use fleet_proto::v1::{RestoreRequest, RestoreResponse, restore_request::Part};
 use fleet_trust::ClusterKey;
 use tokio::io::AsyncWriteExt as _;
@@ -18,9 +18,8 @@ use tonic::{Status, Streaming};
 
 use super::{
     Agent,
-    init::{create_cluster, new_cluster_id},
-    membership::{MembershipError, already_member, check_name},
-    own_address,
+    init::{check_can_create_cluster, create_cluster, new_cluster_id},
+    membership::{MembershipError, check_name},
 };
 
 const REVIVED_ACCESS: &str = "all users must sign in again, but users, API tokens and SSH keys that were \
@@ -39,7 +38,7 @@ pub(super) async fn restore(
     parts: Streaming<RestoreRequest>,
 ) -> Result<RestoredCluster, MembershipError> {
     let _lock = agent.membership_lock.lock().await;
-    check_can_restore(agent).await?;
+    check_can_create_cluster(agent).await?;
     let file = agent.paths.restore_upload();
     let received = receive(&file, parts).await;
     let result = match received {
@@ -141,16 +140,6 @@ fn missing_key_warning(state: &State, key: &ClusterKey, is_outdated: bool) -> Op
          webhook secrets are new; docs/reference/backups.md shows how to restore with that key",
         if is_outdated { "last " } else { "" }
     ))
-}
-
-pub(super) async fn check_can_restore(agent: &Agent) -> Result<(), MembershipError> {
-    if let Some(node) = agent.node.borrow().clone() {
-        return Err(already_member(&node));
-    }
-    match agent.settings.roles.has(Role::Control) {
-        true => Ok(own_address::check(&agent.settings).await?),
-        false => Err(MembershipError::NeedsControl),
-    }
 }
 
 /// Writes the Raft log of the new cluster. It is not used until the caller writes the identity.

@@ -20,56 +20,39 @@ const VERSION: &str = match option_env!("FLEET_BUILD_VERSION") {
 fn main() -> ExitCode {
     // Run these internal subcommands before anything starts a thread, because they fork or enter
     // namespaces. None of them reads the node's settings.
-    if let Some(status) = fleet_container::dispatch()
-        .or_else(fleet_worker::exec::process::dispatch)
-        .or_else(build_image)
+    if let Some(status) = fleet_container::dispatch().or_else(fleet_worker::exec::process::dispatch)
     {
         return status;
     }
-    if let [_, command, dir] = &std::env::args_os().collect::<Vec<_>>()[..]
-        && command == fleet_supervisor::LOG_WRITER
-    {
-        telemetry::init();
-        return exit_code(
-            fleet_supervisor::run_log_writer(dir.as_ref()).context("the log writer failed"),
-        );
+    match &std::env::args_os().collect::<Vec<_>>()[..] {
+        [_, command, job] if command == BUILD_IMAGE => fleet_builder::run(job.as_ref()),
+        [_, command, dir] if command == fleet_supervisor::LOG_WRITER => logged(|| {
+            fleet_supervisor::run_log_writer(dir.as_ref()).context("the log writer failed")
+        }),
+        [_, command] if command == fleet_control::offsite::verify::COMMAND => {
+            logged(entry::verify_backup)
+        }
+        [_, command, file] if command == entry::CHECK_CONTAINERS => {
+            logged(|| entry::check_containers(file.into()))
+        }
+        _ => {
+            version::set(VERSION);
+            let matches = Cli::command().version(VERSION).get_matches();
+            let run = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+            logged(|| dispatch(run))
+        }
     }
-    if std::env::args_os()
-        .skip(1)
-        .eq([fleet_control::offsite::verify::COMMAND])
-    {
-        telemetry::init();
-        return exit_code(entry::verify_backup());
-    }
-    if let [_, command, file] = &std::env::args_os().collect::<Vec<_>>()[..]
-        && command == entry::CHECK_CONTAINERS
-    {
-        telemetry::init();
-        return exit_code(entry::check_containers(file.into()));
-    }
-    version::set(VERSION);
-    let matches = Cli::command().version(VERSION).get_matches();
-    let run = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    telemetry::init();
-    exit_code(dispatch(run))
 }
 
-fn exit_code(result: anyhow::Result<()>) -> ExitCode {
-    match result {
+/// Sets up logging, runs `work` and logs its error.
+fn logged(work: impl FnOnce() -> anyhow::Result<()>) -> ExitCode {
+    telemetry::init();
+    match work() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!("{error:#}");
             ExitCode::FAILURE
         }
-    }
-}
-
-/// Builds or pulls an image if the arguments ask for that. `job` is the path of the file that
-/// describes the work.
-fn build_image() -> Option<ExitCode> {
-    match &std::env::args_os().collect::<Vec<_>>()[..] {
-        [_, command, job] if command == BUILD_IMAGE => Some(fleet_builder::run(job.as_ref())),
-        _ => None,
     }
 }
 

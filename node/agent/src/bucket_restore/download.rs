@@ -2,9 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    fs::DirBuilder,
     io::{self, Write},
-    os::unix::fs::DirBuilderExt as _,
     sync::Arc,
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
@@ -16,6 +14,7 @@ use fleet_offsite::{Blob, Listed, Repository};
 use fleet_proto::v1::{
     BucketRestoreProgress, BucketRestoreResponse, bucket_restore_response::Part,
 };
+use fleet_supervisor::disk::create_private_dir;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -45,9 +44,7 @@ impl<'a> Download<'a> {
     ) -> Result<Self, MembershipError> {
         // Private from the start, because the blobs contain the dumps of databases.
         let directory = agent.paths.blobs();
-        let mut builder = DirBuilder::new();
-        let created = builder.recursive(true).mode(0o700).create(&directory);
-        created.map_err(MembershipError::FirstStart)?;
+        create_private_dir(&directory).map_err(MembershipError::FirstStart)?;
         let store = Store::open(&directory, MAX_ARTEFACT_BYTES)?;
         let blobs = blobs.iter().filter(|blob| !store.has(&blob.digest));
         Ok(Self {

@@ -86,8 +86,7 @@ struct State<C> {
 /// What a long-lived connection is routed by.
 #[derive(Debug)]
 pub(crate) enum Destination {
-    /// A normalised host.
-    /// A host and a path.
+    /// A normalised host, and a path.
     Host(String, String),
     /// A public TCP or UDP port, and the client that uses it.
     Port(wire::ListenPort, IpAddr),

@@ -72,7 +72,7 @@ pub enum ClusterVerb {
         /// Directory with the packages; default: this one, dist, or the published release
         #[arg(long, value_name = "DIR", requires = "hosts")]
         packages: Option<PathBuf>,
-        /// Raise the format level instead. Older versions cannot run nodes afterwards
+        /// Only raise the format level of a cluster that runs 0.5.0. That cannot be undone
         #[arg(long)]
         finish: bool,
     },

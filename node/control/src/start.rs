@@ -17,7 +17,9 @@ use fleet_local::{
 use fleet_model::{
     Command, State,
     cluster::format::FormatLevel,
-    command::{ClusterRecovery, ClusterRestore, NewAuthority, Registration, TrustChange},
+    command::{
+        ClusterRecovery, ClusterRestore, NewAuthority, Registration, TrustChange, migration,
+    },
     ids::NodeId,
 };
 use fleet_raft::{Consensus, Options, Timers};
@@ -58,8 +60,10 @@ pub(super) async fn open(
         first_start = None;
     }
     let (clock, trust) = (clock.clone(), node.trust.clone());
+    let applied = state.clone();
     let options = Options {
         clock: Arc::new(move || clock.now().0),
+        needs_migration: Arc::new(move || migration::next_step(&applied.borrow()).is_some()),
         connect: Some(Arc::new(move |node, endpoint| {
             trust.connect_lazy(endpoint, ExpectedPeer::Node(node))
         })),

@@ -66,7 +66,8 @@ pub use machine::{ApplyError, Committed, RestoreError, SnapshotView, StateMachin
 pub use membership::Members;
 pub use open::Consensus;
 pub use options::{
-    Clock, Connect, FatalHook, MAX_PROPOSAL_BYTES, Options, RemovalReasonLookup, Timers,
+    Clock, Connect, FatalHook, MAX_PROPOSAL_BYTES, MigrationCheck, Options, RemovalReasonLookup,
+    Timers,
 };
 pub use proposal_queue::Applied;
 pub use recovery::{Damage, Position, StoredState, create_from_state, read_stored_state};

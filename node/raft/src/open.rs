@@ -173,6 +173,7 @@ async fn start_raft(
         voters: voters.clone(),
         pool: pool.clone(),
         call_metadata: call_metadata.clone(),
+        needs_migration: options.needs_migration.clone(),
         append_timeout: options.timers.election_max,
     };
     let (disk_status, compactor) = (store.disk_status(), store.compactor());

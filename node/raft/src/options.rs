@@ -22,6 +22,9 @@ pub type FatalHook = Arc<dyn Fn(&str) + Send + Sync>;
 /// nodes.
 pub type RemovalReasonLookup = Arc<dyn Fn(u64) -> Option<String> + Send + Sync>;
 
+/// Returns whether this node would migrate the cluster's data if it became the leader.
+pub type MigrationCheck = Arc<dyn Fn() -> bool + Send + Sync>;
+
 /// Creates a lazily connecting channel from a node's id and an endpoint with the configured
 /// timeouts.
 pub type Connect = Arc<dyn Fn(u64, &Endpoint) -> Channel + Send + Sync>;
@@ -57,6 +60,8 @@ pub struct Options {
     pub clock: Clock,
     /// Calls from removed nodes are refused. By default, no node counts as removed.
     pub removal_reason: RemovalReasonLookup,
+    /// Whether the applied state has an older format. By default, it never has.
+    pub needs_migration: MigrationCheck,
     /// Called after a failed write or fsync of the log.
     pub on_fatal: FatalHook,
 }
@@ -83,6 +88,7 @@ impl Options {
             connect: None,
             clock: Arc::new(wall_clock),
             removal_reason: Arc::new(|_| None),
+            needs_migration: Arc::new(|| false),
             on_fatal: Arc::new(abort),
         }
     }

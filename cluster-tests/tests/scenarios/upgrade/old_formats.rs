@@ -111,6 +111,46 @@ async fn a_stopped_cluster_at_an_old_level_is_migrated_and_its_plain_log_erased(
     cluster.end()
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_minority_of_new_nodes_does_not_migrate_the_cluster() -> Result<()> {
+    let Some(released) = released()? else {
+        return Ok(());
+    };
+    let installed = InstalledDaemon::new(&released)?;
+    let mut cluster = two_restored_nodes(&installed.path()).await?;
+    cluster.join_one().await?;
+    cluster.wait_until_ready().await?;
+    // The leader has the longest log. With one other node stopped, only it could be elected.
+    let leader = cluster.leader().await?;
+    let (stopped, voter) = ((leader + 1) % 3, (leader + 2) % 3);
+    for index in [stopped, voter, leader] {
+        cluster.nodes[index].stop().await?;
+    }
+    cluster.nodes[voter].start().await?;
+    wait::until("the old control process", async || {
+        cluster.nodes[voter].process(Role::Control)
+    })
+    .await?;
+
+    installed.replace(&binaries()?.fleetd)?;
+    let upgraded = &mut cluster.nodes[leader];
+    upgraded.start().await?;
+    wait::until_true("a refused request for a vote", async || {
+        matches!(upgraded.has_in_files("Raft protocol version 0"), Ok(true))
+    })
+    .await?;
+
+    upgraded.stop().await?;
+    installed.replace(&released)?;
+    for index in [leader, stopped] {
+        cluster.nodes[index].start().await?;
+    }
+    cluster.wait_until_ready().await?;
+    expect_format(&cluster, OLDEST).await?;
+    cluster.end()
+}
+
 /// Restores a backup of version 0.1.0, and adds a node.
 async fn two_restored_nodes(fleetd: &Path) -> Result<Cluster> {
     let backup = source_root().join("cluster-tests/compat/v1/backup-v1");

@@ -18,10 +18,12 @@ pub const FROM_NODE_METADATA: &str = "fleet-from-node";
 const TO: &str = "fleet-to-node";
 const INSTANCE: &str = "fleet-raft-instance";
 
-/// The protocol version of all calls. A node of 0.5.0 sends a lower one while its cluster is at a
-/// lower format level, and older nodes refuse this one. So this version takes no part in such a
-/// cluster, and can migrate the data as soon as it leads.
+/// The protocol version of calls. A node of 0.5.0 sends a lower one while its cluster is at a lower
+/// format level, so this version follows no leader of such a cluster.
 pub const PROTOCOL_VERSION: u64 = 5;
+/// The version of a vote request from a node that would migrate the data, which cannot be undone.
+/// Every earlier release refuses it, so that takes a majority that runs this version.
+const UNMIGRATED_VERSION: u64 = 0;
 
 /// Adds this node's metadata to calls and checks that of other nodes. The server has already
 /// authenticated the sender by its certificate.
@@ -86,7 +88,7 @@ impl CallMetadata {
             ));
         }
         let version = number(metadata, VERSION_KEY)?;
-        if version != PROTOCOL_VERSION {
+        if version != PROTOCOL_VERSION && version != UNMIGRATED_VERSION {
             let text = format!(
                 "the caller uses Raft protocol version {version}, but this node needs \
                  {PROTOCOL_VERSION}: install the same version of fleet on all control nodes"
@@ -106,6 +108,11 @@ impl CallMetadata {
             instance: number(metadata, INSTANCE)?,
         })
     }
+}
+
+pub(super) fn mark_unmigrated<M>(request: &mut Request<M>) {
+    let metadata = request.metadata_mut();
+    metadata.insert(VERSION_KEY, UNMIGRATED_VERSION.into());
 }
 
 fn number(metadata: &MetadataMap, key: &'static str) -> Result<u64, Status> {
@@ -152,7 +159,14 @@ mod tests {
     fn a_caller_with_another_version_is_refused() {
         let (caller, receiver) = (node("c", 1), node("c", 2));
         let refused = Some(Code::FailedPrecondition);
-        for (version, expected) in [(1_u64, refused), (4, refused), (5, None), (6, refused)] {
+        let cases = [
+            (0_u64, None),
+            (1, refused),
+            (4, refused),
+            (5, None),
+            (6, refused),
+        ];
+        for (version, expected) in cases {
             let mut request = caller.request(2, ());
             request.metadata_mut().insert(VERSION_KEY, version.into());
             let checked = receiver.check(request.metadata());

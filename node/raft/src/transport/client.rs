@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
-use fleet_proto::internal::raft_client::RaftClient;
+use fleet_proto::internal::{RaftVoteRequest, raft_client::RaftClient};
 use openraft::RaftNetworkFactory;
 use openraft::errors::{RPCError, Unreachable};
 use openraft::impls::BasicNode;
@@ -12,8 +12,10 @@ use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+use super::call_metadata::mark_unmigrated;
 use super::message::{transfer_response_from_proto, transfer_to_proto, vote_response_from_proto};
 use super::{CallMetadata, Pool, Purpose, Voters};
+use crate::options::MigrationCheck;
 use crate::types::TypeConfig;
 
 pub(super) type RpcError = RPCError<TypeConfig>;
@@ -25,6 +27,7 @@ pub(crate) struct NetworkFactory {
     /// Adds the list of voters to vote requests.
     pub(crate) voters: Voters,
     pub(crate) call_metadata: CallMetadata,
+    pub(crate) needs_migration: MigrationCheck,
     /// How long an append may wait for its response. It must allow for a slow fsync on the
     /// follower. A dead connection is detected separately, by pings.
     pub(crate) append_timeout: Duration,
@@ -81,6 +84,14 @@ impl Network {
         self.common.call_metadata.request(self.target, message)
     }
 
+    fn vote_request(&self, vote: &VoteRequest<TypeConfig>) -> Request<RaftVoteRequest> {
+        let mut request = self.request(self.common.voters.encode(vote));
+        if (self.common.needs_migration)() {
+            mark_unmigrated(&mut request);
+        }
+        request
+    }
+
     /// Makes a call with a deadline. Every failure is reported as unreachable, because openraft
     /// then backs off. It would retry a "network error" at once.
     async fn call<M>(
@@ -108,7 +119,7 @@ impl NetVote<TypeConfig> for Network {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut client = self.client(Purpose::Control)?;
-        let request = self.request(self.common.voters.encode(&request));
+        let request = self.vote_request(&request);
         let response = self.call(option.soft_ttl(), client.vote(request)).await?;
         vote_response_from_proto(&response).map_err(|error| self.unreachable(error))
     }
@@ -119,7 +130,7 @@ impl NetVote<TypeConfig> for Network {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut client = self.client(Purpose::Control)?;
-        let request = self.request(self.common.voters.encode(&request));
+        let request = self.vote_request(&request);
         let response = self
             .call(option.soft_ttl(), client.pre_vote(request))
             .await?;

@@ -2,6 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
+use derive_more::Display;
 pub use fleet_storage::Digest;
 use fleet_wire::{Wire, text_value};
 
@@ -194,14 +195,8 @@ fn encode(prefix: char, index: u64) -> String {
 macro_rules! number {
     ($(#[$doc:meta])* $type:ident) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Wire)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Wire, Display)]
         pub struct $type(pub u64);
-
-        impl fmt::Display for $type {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                self.0.fmt(f)
-            }
-        }
     };
 }
 
@@ -241,7 +236,8 @@ number!(
 pub struct RequestId(pub Arc<str>);
 
 /// An environment of an app.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Wire)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Wire, Display)]
+#[display("{app}/{name}")]
 pub struct EnvironmentKey {
     #[wire(1)]
     pub app: AppName,
@@ -254,12 +250,6 @@ impl EnvironmentKey {
     #[must_use]
     pub fn flags(&self) -> String {
         format!("-e {} -a {}", self.name, self.app)
-    }
-}
-
-impl fmt::Display for EnvironmentKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.app, self.name)
     }
 }
 

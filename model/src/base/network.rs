@@ -4,14 +4,15 @@
 //! (`192.0.2.7/32`), host bits are rejected, and an IPv4-mapped IPv6 address (RFC 4291, 2.5.5.2)
 //! becomes IPv4.
 
-use std::{fmt, net::IpAddr, str::FromStr};
+use std::{net::IpAddr, str::FromStr};
 
+use derive_more::Display;
 use ipnet::IpNet;
 
 use crate::{Rejection, rejection::Code};
 
 /// An IP network. Networks sort by address family, then numerically.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Display)]
 pub struct Network(IpNet);
 
 fleet_wire::text_value!(Network, |network| network.to_string(), |text| text
@@ -86,12 +87,6 @@ impl FromStr for Network {
             return Err(NetworkError::HostBits { text, network });
         }
         Ok(Self(network))
-    }
-}
-
-impl fmt::Display for Network {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }
 

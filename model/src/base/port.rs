@@ -1,12 +1,17 @@
 //! TCP and UDP ports.
 
-use std::{collections::BTreeMap, fmt, str::FromStr};
+use std::{collections::BTreeMap, str::FromStr};
+
+use derive_more::Display;
 
 /// For each port that a frontend has besides its main `port`, the `host:port` address at which it
 /// is reachable on its node.
 pub type NodePorts = BTreeMap<TransportPort, String>;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, fleet_wire::Wire)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, fleet_wire::Wire, Display,
+)]
+#[display(rename_all = "lowercase")]
 pub enum Protocol {
     #[default]
     #[wire(0)]
@@ -16,7 +21,8 @@ pub enum Protocol {
 }
 
 /// A port number with its protocol, written as `5000/tcp` or `5001/udp`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display)]
+#[display("{number}/{protocol}")]
 pub struct TransportPort {
     pub number: u16,
     pub protocol: Protocol,
@@ -76,20 +82,5 @@ impl FromStr for TransportPort {
             number: number.ok_or(PortError::Number)?,
             protocol: protocol.parse()?,
         })
-    }
-}
-
-impl fmt::Display for Protocol {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Tcp => "tcp",
-            Self::Udp => "udp",
-        })
-    }
-}
-
-impl fmt::Display for TransportPort {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.number, self.protocol)
     }
 }

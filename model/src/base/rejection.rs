@@ -6,6 +6,7 @@ mod suggest;
 use std::fmt;
 
 use fleet_wire::Wire;
+use strum::{IntoStaticStr, VariantArray};
 
 pub use self::remedy::Remedy;
 use self::suggest::nearest;
@@ -102,7 +103,8 @@ impl Rejection {
 }
 
 /// Machine-readable reason of a rejection. Stable: scripts match on it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "SCREAMING_SNAKE_CASE")]
 pub enum Code {
     #[wire(1)]
     InvalidName,
@@ -252,104 +254,8 @@ impl Code {
     /// Returns the name in the API.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::InvalidName => "INVALID_NAME",
-            Self::InvalidValue => "INVALID_VALUE",
-            Self::RequestIdReused => "REQUEST_ID_REUSED",
-            Self::UnknownApp => "UNKNOWN_APP",
-            Self::UnknownEnvironment => "UNKNOWN_ENVIRONMENT",
-            Self::UnknownRelease => "UNKNOWN_RELEASE",
-            Self::UnknownNode => "UNKNOWN_NODE",
-            Self::UnknownVariable => "UNKNOWN_VARIABLE",
-            Self::UnknownService => "UNKNOWN_SERVICE",
-            Self::UnknownTimer => "UNKNOWN_TIMER",
-            Self::UnknownResource => "UNKNOWN_RESOURCE",
-            Self::UnknownSnapshot => "UNKNOWN_SNAPSHOT",
-            Self::NoData => "NO_DATA",
-            Self::UnknownToken => "UNKNOWN_TOKEN",
-            Self::UnknownKey => "UNKNOWN_KEY",
-            Self::UnknownScript => "UNKNOWN_SCRIPT",
-            Self::UnknownCertificate => "UNKNOWN_CERTIFICATE",
-            Self::UnknownWhitelist => "UNKNOWN_WHITELIST",
-            Self::UnknownRegistry => "UNKNOWN_REGISTRY",
-            Self::UnknownVolume => "UNKNOWN_VOLUME",
-            Self::UnknownConfig => "UNKNOWN_CONFIG",
-            Self::UnknownRule => "UNKNOWN_RULE",
-            Self::TokenRefused => "TOKEN_REFUSED",
-            Self::AlreadyExists => "ALREADY_EXISTS",
-            Self::Ambiguous => "AMBIGUOUS",
-            Self::NotInitialised => "NOT_INITIALISED",
-            Self::AlreadyInitialised => "ALREADY_INITIALISED",
-            Self::BuildNotAvailable => "BUILD_NOT_AVAILABLE",
-            Self::NotLoaded => "NOT_LOADED",
-            Self::AlreadyLoaded => "ALREADY_LOADED",
-            Self::AlreadyActive => "ALREADY_ACTIVE",
-            Self::NotReady => "NOT_READY",
-            Self::NothingActive => "NOTHING_ACTIVE",
-            Self::Protected => "PROTECTED",
-            Self::InUse => "IN_USE",
-            Self::RolloutInProgress => "ROLLOUT_IN_PROGRESS",
-            Self::NoRollout => "NO_ROLLOUT",
-            Self::Destroying => "DESTROYING",
-            Self::Locked => "LOCKED",
-            Self::MissingVariables => "MISSING_VARIABLES",
-            Self::EmptyStart => "EMPTY_START",
-            Self::Unsupported => "UNSUPPORTED",
-            Self::LimitReached => "LIMIT_REACHED",
-            Self::Stale => "STALE",
-            Self::UnknownUser => "UNKNOWN_USER",
-            Self::Unauthenticated => "UNAUTHENTICATED",
-            Self::PermissionDenied => "PERMISSION_DENIED",
-        }
+        self.into()
     }
 
-    pub const ALL: [Self; 47] = [
-        Self::InvalidName,
-        Self::InvalidValue,
-        Self::RequestIdReused,
-        Self::UnknownApp,
-        Self::UnknownEnvironment,
-        Self::UnknownRelease,
-        Self::UnknownNode,
-        Self::UnknownVariable,
-        Self::UnknownService,
-        Self::UnknownTimer,
-        Self::UnknownResource,
-        Self::UnknownSnapshot,
-        Self::NoData,
-        Self::UnknownToken,
-        Self::UnknownKey,
-        Self::UnknownScript,
-        Self::UnknownCertificate,
-        Self::UnknownWhitelist,
-        Self::UnknownRegistry,
-        Self::UnknownVolume,
-        Self::UnknownConfig,
-        Self::UnknownRule,
-        Self::TokenRefused,
-        Self::AlreadyExists,
-        Self::Ambiguous,
-        Self::NotInitialised,
-        Self::AlreadyInitialised,
-        Self::BuildNotAvailable,
-        Self::NotLoaded,
-        Self::AlreadyLoaded,
-        Self::AlreadyActive,
-        Self::NotReady,
-        Self::NothingActive,
-        Self::Protected,
-        Self::InUse,
-        Self::RolloutInProgress,
-        Self::NoRollout,
-        Self::Destroying,
-        Self::Locked,
-        Self::MissingVariables,
-        Self::EmptyStart,
-        Self::Unsupported,
-        Self::LimitReached,
-        Self::Stale,
-        Self::UnknownUser,
-        Self::Unauthenticated,
-        Self::PermissionDenied,
-    ];
+    pub const ALL: &[Self] = Self::VARIANTS;
 }

@@ -5,6 +5,7 @@ mod types;
 use std::{collections::BTreeMap, fmt::Display, sync::Arc};
 
 use fleet_wire::Wire;
+use strum::IntoStaticStr;
 
 pub use self::types::*;
 use crate::{
@@ -82,7 +83,8 @@ impl Event {
 }
 
 /// The category of an event, for filters. `fleet/v1/events.proto` lists the names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Kind {
     #[wire(1)]
     Cluster,
@@ -115,21 +117,7 @@ pub enum Kind {
 impl Kind {
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Cluster => "cluster",
-            Self::Node => "node",
-            Self::App => "app",
-            Self::Build => "build",
-            Self::Environment => "environment",
-            Self::Release => "release",
-            Self::Rollout => "rollout",
-            Self::Frontend => "frontend",
-            Self::Scaling => "scaling",
-            Self::Certificate => "certificate",
-            Self::Whitelist => "whitelist",
-            Self::Resource => "resource",
-            Self::Snapshot => "snapshot",
-        }
+        self.into()
     }
 }
 

@@ -3,12 +3,11 @@
 //! A cluster runs at [`FormatLevel::LATEST`]. Data of a lower level is read, replayed and then
 //! migrated (docs/formats.md).
 
-use std::fmt;
-
+use derive_more::Display;
 use fleet_wire::Wire;
 
 /// A version of the replicated data. fleet 0.1.0 wrote level 1, 0.2.0 level 2, and so on up to 0.5.0.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire, Display)]
 pub struct FormatLevel(pub u32);
 
 impl FormatLevel {
@@ -26,11 +25,5 @@ impl FormatLevel {
 impl Default for FormatLevel {
     fn default() -> Self {
         Self::LATEST
-    }
-}
-
-impl fmt::Display for FormatLevel {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_wire::Wire;
+use strum::IntoStaticStr;
 
 use crate::{
     Time,
@@ -107,7 +108,8 @@ impl NodeMemory {
 }
 
 /// A role of a node. By default, a node has all three.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Role {
     /// Is a Raft member and serves the API.
     #[wire(1)]
@@ -125,11 +127,7 @@ impl Role {
 
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Control => "control",
-            Self::Worker => "worker",
-            Self::Ingress => "ingress",
-        }
+        self.into()
     }
 
     #[must_use]
@@ -139,7 +137,8 @@ impl Role {
 }
 
 /// The committed liveness status of a worker, which follows from its heartbeats.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire, IntoStaticStr)]
+#[strum(serialize_all = "SCREAMING_SNAKE_CASE")]
 pub enum Lease {
     /// It has not connected since it joined.
     #[wire(1)]
@@ -157,12 +156,7 @@ pub enum Lease {
 impl Lease {
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::New => "NEW",
-            Self::Ready => "READY",
-            Self::Suspect => "SUSPECT",
-            Self::Lost => "LOST",
-        }
+        self.into()
     }
 }
 

@@ -7,6 +7,7 @@
 
 mod schedule;
 
+use derive_more::Display;
 use fleet_wire::Wire;
 use imbl::{OrdMap, OrdSet};
 
@@ -183,7 +184,8 @@ pub struct Source {
 }
 
 /// Identifies a resource or volume within an environment. The two can have the same name.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Wire, Display)]
+#[display("{} {name}", kind.as_str())]
 pub struct SourceName {
     #[wire(1)]
     pub kind: SourceKind,
@@ -436,11 +438,5 @@ impl Filter {
     pub fn matches(&self, source: &SourceName) -> bool {
         self.kind.is_none_or(|kind| kind == source.kind)
             && (self.names.is_empty() || self.names.contains(&source.name))
-    }
-}
-
-impl std::fmt::Display for SourceName {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} {}", self.kind.as_str(), self.name)
     }
 }

@@ -1,6 +1,6 @@
 //! The key `allow`, which opens a service or resource to other environments.
 
-use std::fmt;
+use derive_more::Display;
 
 use super::Manifest;
 use crate::ids::{EnvironmentKey, ResourceName, ServiceName};
@@ -9,9 +9,11 @@ use crate::ids::{EnvironmentKey, ResourceName, ServiceName};
 pub const MAX_ALLOWED: usize = 64;
 
 /// A service or resource of a manifest.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Display)]
 pub enum Endpoint {
+    #[display("service {_0}")]
     Service(ServiceName),
+    #[display("resource {_0}")]
     Resource(ResourceName),
 }
 
@@ -22,15 +24,6 @@ impl Endpoint {
         match self {
             Self::Service(name) => name.to_string(),
             Self::Resource(name) => name.host(),
-        }
-    }
-}
-
-impl fmt::Display for Endpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Service(name) => write!(f, "service {name}"),
-            Self::Resource(name) => write!(f, "resource {name}"),
         }
     }
 }

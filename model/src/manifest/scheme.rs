@@ -1,7 +1,6 @@
 //! The ports that speak HTTP or gRPC.
 
-use std::fmt;
-
+use derive_more::Display;
 use fleet_wire::Wire;
 
 /// The port and protocol of a service. A container with its own network namespace listens on
@@ -15,7 +14,8 @@ pub struct Port {
     pub number: u16,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire, Display)]
+#[display(rename_all = "kebab-case")]
 pub enum Scheme {
     #[wire(1)]
     Http,
@@ -34,16 +34,5 @@ impl Scheme {
     #[must_use]
     pub fn uses_tls(self) -> bool {
         matches!(self, Self::Https | Self::SecureGrpc)
-    }
-}
-
-impl fmt::Display for Scheme {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Http => "http",
-            Self::Https => "https",
-            Self::Grpc => "grpc",
-            Self::SecureGrpc => "secure-grpc",
-        })
     }
 }

@@ -1,7 +1,8 @@
 //! The domains that `fleet domains add` gives an environment.
 
-use std::{collections::BTreeMap, fmt};
+use std::collections::BTreeMap;
 
+use derive_more::Display;
 use fleet_wire::Wire;
 
 use crate::{ids::ServiceName, manifest::check};
@@ -24,7 +25,8 @@ const RESERVED_HEADERS: [&str; 10] = [
 ];
 
 /// A host with an optional path prefix, as in `example.org/api`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Wire, Display)]
+#[display("{host}{path}")]
 pub struct Pattern {
     /// The first label can be `*`.
     #[wire(1)]
@@ -120,12 +122,6 @@ impl Pattern {
                 .path
                 .strip_prefix(&self.path)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    }
-}
-
-impl fmt::Display for Pattern {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.host, self.path)
     }
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use fleet_wire::Wire;
 use imbl::OrdMap;
+use strum::IntoStaticStr;
 
 use super::{Fallback, MAX_FRONTENDS, Settings};
 use crate::{
@@ -168,7 +169,8 @@ impl Slot {
 }
 
 /// The status of a loaded release. [`LoadedStatus::may_become`] defines the transitions.
-#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire, IntoStaticStr)]
+#[strum(serialize_all = "SCREAMING_SNAKE_CASE")]
 pub enum LoadedStatus {
     #[wire(1)]
     Loading,
@@ -191,15 +193,7 @@ impl LoadedStatus {
     /// Returns the name that the CLI prints.
     #[must_use]
     pub fn as_str(&self) -> &'static str {
-        match self {
-            Self::Loading => "LOADING",
-            Self::Running => "RUNNING",
-            Self::Activating => "ACTIVATING",
-            Self::Active => "ACTIVE",
-            Self::Deactivating => "DEACTIVATING",
-            Self::Unloading => "UNLOADING",
-            Self::Failed { .. } => "FAILED",
-        }
+        self.into()
     }
 
     /// The transition table.

@@ -1,8 +1,7 @@
 //! What the backup bucket has for a point-in-time restore of PostgreSQL
 //! (docs/reference/backups.md).
 
-use std::fmt;
-
+use derive_more::Display;
 use fleet_wire::Wire;
 
 use super::Definition;
@@ -16,7 +15,8 @@ pub const MAX_DAYS: u32 = 7;
 pub const END_OBJECT: &str = "end";
 
 /// The content of [`END_OBJECT`]. The fields are those of [`Archive`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Display)]
+#[display("{} {} {}\n", next.timeline, next.offset, until.0)]
 pub struct End {
     pub next: Position,
     pub until: Time,
@@ -32,16 +32,6 @@ impl End {
         };
         let until = Time(words.next()?.parse().ok()?);
         Some(Self { next, until })
-    }
-}
-
-impl fmt::Display for End {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            f,
-            "{} {} {}",
-            self.next.timeline, self.next.offset, self.until.0
-        )
     }
 }
 

@@ -11,6 +11,8 @@ mod tools;
 
 use std::{collections::BTreeMap, time::Duration};
 
+use strum::IntoStaticStr;
+
 pub use self::tools::{StandbyTool, Tool, archive_tool, current_tools};
 use crate::{
     cluster::node::Node,
@@ -28,7 +30,8 @@ pub const TERMINATION_GRACE: Duration = Duration::from_secs(60);
 
 /// A type of resource that fleet can set up, check and dump. A resource of any other type runs its
 /// image unchanged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Engine {
     Postgres,
     Postgis,
@@ -94,15 +97,7 @@ impl Engine {
 
     #[must_use]
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Postgres => "postgres",
-            Self::Postgis => "postgis",
-            Self::Mysql => "mysql",
-            Self::Mariadb => "mariadb",
-            Self::Redis => "redis",
-            Self::Valkey => "valkey",
-            Self::Memcached => "memcached",
-        }
+        self.into()
     }
 
     /// Returns the reference of the official image. The default versions must not change: a

@@ -8,5 +8,6 @@ pub mod network;
 pub(crate) mod outcome;
 pub mod port;
 pub(crate) mod rejection;
+pub(crate) mod text;
 pub mod time;
 pub mod written;

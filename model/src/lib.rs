@@ -41,7 +41,7 @@ pub mod team;
 pub mod traffic;
 
 pub use base::{builtin, cause, ids, maps, network, port, time, written};
-use base::{outcome, rejection};
+use base::{outcome, rejection, text};
 pub use cause::{Cause, CauseKind};
 pub use command::{Command, Entry};
 pub use outcome::{Detail, Outcome};

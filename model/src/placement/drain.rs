@@ -4,7 +4,7 @@
 //! The list depends only on the committed state, so `node drain --wait`, `node describe` and `node
 //! leave` show the same text. [`crate::plan::slots`] moves the frontends.
 
-use std::fmt;
+use derive_more::Display;
 
 use crate::{
     State,
@@ -21,11 +21,13 @@ use crate::{
         frontend::{Desired, Frontend, Phase},
         replication::{Member, Mode},
     },
-    rules::report::{Refusal, write_refusals},
+    rules::report::{Refusal, because},
+    text,
 };
 
 /// A frontend, job or resource that remains on the node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Display, PartialEq, Eq)]
+#[display("{name} of {environment} {reason}")]
 pub struct Remaining {
     /// Its name in `ps`.
     pub name: String,
@@ -34,29 +36,39 @@ pub struct Remaining {
 }
 
 /// Why a frontend, job or resource is still on the node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum WaitReason {
     /// It is out of the route table and is finishing its requests or stopping.
+    #[display("is stopping")]
     Ending,
     /// Its node is lost, so the drain does not wait for it.
+    #[display("is lost with its node")]
     Lost,
     /// Its replacement is starting.
     /// `by` is the name of the replacement, and `on` the name of its node.
+    #[display("waits for {by} on {on} to be healthy")]
     Replacing { by: String, on: String },
     /// It has no replacement on another node yet, for example because of a backoff after failures
     /// or a rollout's limit on the number of frontends.
+    #[display("waits to be placed on another node")]
     Waiting,
     /// It belongs to an agent service, and stops after all other frontends and jobs on its node.
+    #[display("belongs to an agent service and stops last")]
     Agent,
     /// A job cannot move.
+    #[display("is a job and runs until it ends")]
     Job,
     /// It is a resource whose data is on the node. The drain does not wait for it.
+    #[display("keeps running, because the only copy of its data is there")]
     Data,
     /// It is a primary whose standby takes over.
+    #[display("switches over as soon as its standby is in sync")]
     Switchover,
     /// It is a standby that no other node can take. The drain does not wait for it.
+    #[display("keeps its standby there, because no other node can take it")]
     Standby,
     /// No other node can take it.
+    #[display("{}{}; {unblock}", stuck(*singleton), because(refusals))]
     Stuck {
         /// It must stop before its replacement starts.
         singleton: bool,
@@ -67,6 +79,14 @@ pub enum WaitReason {
         /// A hint that tells the operator how to make the move possible.
         unblock: String,
     },
+}
+
+fn stuck(singleton: bool) -> &'static str {
+    if singleton {
+        "is a singleton that no other node can take"
+    } else {
+        "cannot be replaced on any other node"
+    }
 }
 
 /// Returns the frontends, jobs and resources on a node.
@@ -156,12 +176,10 @@ pub fn staying_data(state: &State, node: NodeId) -> Option<String> {
     let staying = volumes.filter(|it| !state.move_of(it.id).is_some_and(Move::is_undecided));
     let staying: Vec<_> = staying.collect();
     let name = &staying.first()?.node_name;
-    let names = staying.iter().take(LISTED);
-    let names = names.map(|volume| format!("{} of {}", volume.name, volume.environment));
-    let mut names = names.collect::<Vec<_>>().join(", ");
-    if staying.len() > LISTED {
-        names += &format!(" and {} more", staying.len() - LISTED);
-    }
+    let names = staying
+        .iter()
+        .map(|volume| format!("{} of {}", volume.name, volume.environment));
+    let names = text::list(names, LISTED);
     Some(format!(
         "data stays on node {name}, and is unavailable while that is down: {names}; to move it: \
          fleet node drain {name} --move-data"
@@ -251,42 +269,5 @@ fn unblock_hint(state: &State, frontend: &Frontend, service: Option<&Service>) -
             format!("label another node: fleet node labels set NODE {words}")
         }
         _ => "join another node, or undrain one: fleet node undrain NODE".to_owned(),
-    }
-}
-
-impl fmt::Display for Remaining {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of {} {}", self.name, self.environment, self.reason)
-    }
-}
-
-impl fmt::Display for WaitReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Ending => f.write_str("is stopping"),
-            Self::Lost => f.write_str("is lost with its node"),
-            Self::Replacing { by, on } => write!(f, "waits for {by} on {on} to be healthy"),
-            Self::Waiting => f.write_str("waits to be placed on another node"),
-            Self::Job => f.write_str("is a job and runs until it ends"),
-            Self::Data => f.write_str("keeps running, because the only copy of its data is there"),
-            Self::Switchover => f.write_str("switches over as soon as its standby is in sync"),
-            Self::Standby => {
-                f.write_str("keeps its standby there, because no other node can take it")
-            }
-            Self::Agent => f.write_str("belongs to an agent service and stops last"),
-            Self::Stuck {
-                singleton,
-                refusals,
-                unblock,
-                ..
-            } => {
-                f.write_str(match singleton {
-                    true => "is a singleton that no other node can take",
-                    false => "cannot be replaced on any other node",
-                })?;
-                write_refusals(f, refusals)?;
-                write!(f, "; {unblock}")
-            }
-        }
     }
 }

@@ -6,6 +6,7 @@
 use std::{collections::BTreeSet, fmt};
 
 use fleet_wire::Wire;
+use strum::Display;
 
 use crate::{
     Cause, CauseKind, Time,
@@ -138,7 +139,8 @@ impl Observed {
 }
 
 /// The lifecycle phase of a frontend.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire, Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum Phase {
     /// Placed, but not yet reported by its worker.
     #[wire(1)]
@@ -149,6 +151,7 @@ pub enum Phase {
     #[wire(3)]
     Starting,
     #[wire(4)]
+    #[strum(serialize = "running")]
     Healthy,
     /// It was healthy, and then failed consecutive checks: three, or `retries` of a command check.
     #[wire(5)]
@@ -186,22 +189,6 @@ impl Phase {
             (_, Self::Assigned) => false,
             (from, to) => from < to,
         }
-    }
-}
-
-impl fmt::Display for Phase {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Assigned => "assigned",
-            Self::Fetching => "fetching",
-            Self::Starting => "starting",
-            Self::Healthy => "running",
-            Self::Unhealthy => "unhealthy",
-            Self::Stopping => "stopping",
-            Self::Stopped => "stopped",
-            Self::Failed => "failed",
-            Self::Lost => "lost",
-        })
     }
 }
 

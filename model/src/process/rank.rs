@@ -1,7 +1,6 @@
 //! Which processes come first when memory or CPU is short (docs/reference/scheduling.md).
 
-use std::fmt;
-
+use derive_more::Display;
 use fleet_wire::Wire;
 
 use crate::manifest::Compute;
@@ -14,15 +13,19 @@ const USUAL_MILLICORES: u32 = 250;
 const MAX_CPU_WEIGHT: u32 = 8 * USUAL_CPU_WEIGHT;
 
 /// The importance of a process, the highest first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rank {
     /// A resource or a stateful service of production.
+    #[display("rank 1 (data of production)")]
     Data,
     /// A frontend of production within the minimum of its service.
+    #[display("rank 2 (minimum of production)")]
     Minimum,
     /// Another frontend or a job of production.
+    #[display("rank 3 (production above its minimum)")]
     Extra,
     /// A process of another environment, or a build.
+    #[display("rank 4 (not production)")]
     Other,
 }
 
@@ -62,17 +65,6 @@ impl Rank {
             oom_score: self.oom_score(),
             cpu_weight: weight.clamp(1, MAX_CPU_WEIGHT),
         }
-    }
-}
-
-impl fmt::Display for Rank {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Data => "rank 1 (data of production)",
-            Self::Minimum => "rank 2 (minimum of production)",
-            Self::Extra => "rank 3 (production above its minimum)",
-            Self::Other => "rank 4 (not production)",
-        })
     }
 }
 

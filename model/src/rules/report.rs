@@ -2,6 +2,8 @@
 
 use std::{borrow::Cow, fmt};
 
+use derive_more::Display;
+
 use crate::manifest::Condition;
 use crate::{
     Cause, Time,
@@ -21,9 +23,13 @@ pub struct Waiting {
     pub reason: Reason,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum Reason {
     /// Frontends are starting.
+    #[display(
+        "{healthy} of {wanted} frontends of {service} are healthy{}",
+        remark(slowest)
+    )]
     Starting {
         service: ServiceName,
         healthy: u32,
@@ -32,14 +38,22 @@ pub enum Reason {
         slowest: Option<String>,
     },
     /// The manifest's release command, such as a database migration, runs as this job.
+    #[display("the release command runs as job {job}")]
     ReleaseCommand { job: String },
     /// An entry of `dependsOn` does not hold yet.
+    #[display("{service} starts when {awaited} {}", fulfilled(condition))]
     Dependency {
         service: ServiceName,
         awaited: ServiceName,
         condition: Condition,
     },
     /// No node can take another frontend.
+    #[display(
+        "no node can take {missing} more of {service}, {} of {wanted} are placed{}{}",
+        wanted.saturating_sub(*missing),
+        because(refusals),
+        remark(shortage)
+    )]
     NoNode {
         service: ServiceName,
         /// The desired count.
@@ -49,13 +63,16 @@ pub enum Reason {
         shortage: Option<Shortage>,
     },
     /// No node can take a job.
+    #[display("no node can take job {job}{}", because(refusals))]
     NoNodeForJob { job: String, refusals: Vec<Refusal> },
     /// No node can take a resource.
+    #[display("no node can take resource {resource}{}", because(refusals))]
     NoNodeForResource {
         resource: ResourceName,
         refusals: Vec<Refusal>,
     },
     /// A resource is not ready.
+    #[display("resource {resource} {why}")]
     Resource {
         resource: ResourceName,
         /// The reason, worded to follow "resource NAME".
@@ -65,14 +82,17 @@ pub enum Reason {
     },
     /// A frontend must stop before its replacement starts, but no node can take the replacement.
     /// `why` is worded to follow the name in `frontend`.
+    #[display("{frontend} {why}")]
     Stuck { frontend: String, why: String },
     /// Many workers were lost at once, so replacements are throttled.
+    #[display("{failure}; {held_back} more are waiting")]
     MassFailure {
         failure: MassFailure,
         /// The number of frontends that wait to be placed.
         held_back: u32,
     },
     /// A frontend failed, and the next start in its slot is delayed.
+    #[display("{service} {slot} failed {} ({last}); next attempt in {remaining}", Times(*failures))]
     BackOff {
         service: ServiceName,
         slot: u32,
@@ -83,8 +103,10 @@ pub enum Reason {
     },
     /// The incoming release does not have as many healthy frontends as it needs to replace the
     /// outgoing one.
+    #[display("warming up: {healthy} of {wanted} frontends are healthy")]
     Warming { healthy: u32, wanted: u32 },
     /// Frontends are being replaced. `left` is the number that the outgoing release still has.
+    #[display("rolling: {healthy} of {wanted} new frontends are healthy, {left} old ones are left")]
     Rolling {
         healthy: u32,
         wanted: u32,
@@ -92,47 +114,69 @@ pub enum Reason {
     },
     /// The guard period, in which a failure of the promoted release causes a rollback, has not
     /// ended.
+    #[display("checking the new release for {remaining} more")]
     Guarding { remaining: Millis },
     /// The releases are being compared.
+    #[display("canary at {percent} %, {status}: {numbers}")]
     Canary {
         percent: u32,
         status: String,
         numbers: String,
     },
     /// A promotion is being rolled back.
+    #[display("rolling back: {healthy} of {wanted} frontends are healthy again ({cause})")]
     Reverting {
         healthy: u32,
         wanted: u32,
         cause: String,
     },
     /// Live ingresses have not confirmed this version of the route table.
+    #[display(
+        "waiting for the ingress of {} to confirm route table {route_version}",
+        List(nodes)
+    )]
     Unconfirmed {
         route_version: u64,
         nodes: Vec<NodeName>,
     },
     /// An ingress does not report. The rollout continues, but `held` old frontends keep running
     /// because the ingress may still use its last table.
+    #[display(
+        "the ingress of {} does not respond and may still use its last route table; \
+         {held} frontends keep running for it",
+        List(nodes)
+    )]
     SilentIngress { nodes: Vec<NodeName>, held: u32 },
     /// Requests in flight are draining.
+    #[display("requests in flight on {frontends} frontends may take {remaining} more")]
     InFlight { frontends: u32, remaining: Millis },
     /// A stopping frontend is still finishing its work.
+    #[display("{frontend} is still stopping; its grace period is {grace}")]
     SlowStop { frontend: String, grace: Millis },
     /// A new leader has no report from these ingresses yet.
+    #[display("the new leader is waiting for a report from {}", List(nodes))]
     AwaitingReports { nodes: Vec<NodeName> },
     /// A worker runs the build step: it builds or pulls a build's images and runs its build
     /// commands.
+    #[display("the build step runs on {}", node.name)]
     Building { node: NodeName },
     /// No worker can take the build step.
+    #[display("no worker can take the build step{}", because(refusals))]
     NoBuilder { refusals: Vec<Refusal> },
     /// Control nodes are copying the artefact.
+    #[display("{have} of {want} control nodes have the artefact")]
     Copies { have: u32, want: u32 },
     /// These nodes cannot store artefacts.
+    #[display("the disk is full on {}; run `fleet node disk` there", List(nodes))]
     DiskFull { nodes: Vec<NodeName> },
     /// Data moves to another node. `what` is a whole sentence.
+    #[display("{what}")]
     Move { id: MoveId, what: String },
     /// A snapshot or restore is in progress.
+    #[display("waiting for {what}")]
     Snapshot { what: String },
     /// The cluster starts no frontend until it is resumed.
+    #[display("the cluster is paused; `fleet cluster resume` starts the apps")]
     Paused,
 }
 
@@ -144,7 +188,8 @@ pub struct NodeName {
 }
 
 /// The number of nodes that a placement filter rejected, and the reason.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Display, PartialEq, Eq)]
+#[display("{nodes} {why}")]
 pub struct Refusal {
     pub nodes: u32,
     /// Worded to follow the number of nodes.
@@ -169,165 +214,27 @@ impl fmt::Display for Shortage {
     }
 }
 
-impl fmt::Display for Reason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Starting {
-                service,
-                healthy,
-                wanted,
-                slowest,
-            } => {
-                write!(
-                    f,
-                    "{healthy} of {wanted} frontends of {service} are healthy"
-                )?;
-                slowest.iter().try_for_each(|what| write!(f, "; {what}"))
-            }
-            Self::NoNode {
-                service,
-                wanted,
-                missing,
-                refusals,
-                shortage,
-            } => {
-                let placed = wanted.saturating_sub(*missing);
-                write!(
-                    f,
-                    "no node can take {missing} more of {service}, {placed} of {wanted} are placed"
-                )?;
-                write_refusals(f, refusals)?;
-                shortage.iter().try_for_each(|it| write!(f, "; {it}"))
-            }
-            Self::NoNodeForJob { job, refusals } => {
-                write!(f, "no node can take job {job}")?;
-                write_refusals(f, refusals)
-            }
-            Self::NoNodeForResource { resource, refusals } => {
-                write!(f, "no node can take resource {resource}")?;
-                write_refusals(f, refusals)
-            }
-            Self::Resource { resource, why, .. } => write!(f, "resource {resource} {why}"),
-            Self::Stuck { frontend, why } => write!(f, "{frontend} {why}"),
-            Self::MassFailure { failure, held_back } => {
-                write!(f, "{failure}; {held_back} more are waiting")
-            }
-            Self::BackOff {
-                service,
-                slot,
-                failures,
-                remaining,
-                last,
-            } => write!(
-                f,
-                "{service} {slot} failed {} ({last}); next attempt in {remaining}",
-                Times(*failures)
-            ),
-            Self::Warming { healthy, wanted } => {
-                write!(f, "warming up: {healthy} of {wanted} frontends are healthy")
-            }
-            Self::Rolling {
-                healthy,
-                wanted,
-                left,
-            } => write!(
-                f,
-                "rolling: {healthy} of {wanted} new frontends are healthy, {left} old ones are left"
-            ),
-            Self::Canary {
-                percent,
-                status,
-                numbers,
-            } => write!(f, "canary at {percent} %, {status}: {numbers}"),
-            Self::Guarding { remaining } => {
-                write!(f, "checking the new release for {remaining} more")
-            }
-            Self::Reverting {
-                healthy,
-                wanted,
-                cause,
-            } => write!(
-                f,
-                "rolling back: {healthy} of {wanted} frontends are healthy again ({cause})"
-            ),
-            Self::Unconfirmed {
-                route_version,
-                nodes,
-            } => {
-                write!(
-                    f,
-                    "waiting for the ingress of {} to confirm route table {route_version}",
-                    List(nodes)
-                )
-            }
-            Self::SilentIngress { nodes, held } => write!(
-                f,
-                "the ingress of {} does not respond and may still use its last route table; \
-                 {held} frontends keep running for it",
-                List(nodes)
-            ),
-            Self::InFlight {
-                frontends,
-                remaining,
-            } => write!(
-                f,
-                "requests in flight on {frontends} frontends may take {remaining} more"
-            ),
-            Self::SlowStop { frontend, grace } => {
-                write!(
-                    f,
-                    "{frontend} is still stopping; its grace period is {grace}"
-                )
-            }
-            Self::AwaitingReports { nodes } => {
-                write!(
-                    f,
-                    "the new leader is waiting for a report from {}",
-                    List(nodes)
-                )
-            }
-            Self::ReleaseCommand { job } => write!(f, "the release command runs as job {job}"),
-            Self::Dependency {
-                service,
-                awaited,
-                condition,
-            } => {
-                let goal = match condition {
-                    Condition::Started => "has started",
-                    Condition::Healthy => "is healthy",
-                    Condition::Completed => "has completed",
-                };
-                write!(f, "{service} starts when {awaited} {goal}")
-            }
-            Self::Building { node } => write!(f, "the build step runs on {}", node.name),
-            Self::NoBuilder { refusals } => {
-                f.write_str("no worker can take the build step")?;
-                write_refusals(f, refusals)
-            }
-            Self::DiskFull { nodes } => write!(
-                f,
-                "the disk is full on {}; run `fleet node disk` there",
-                List(nodes)
-            ),
-            Self::Move { what, .. } => f.write_str(what),
-            Self::Snapshot { what } => write!(f, "waiting for {what}"),
-            Self::Paused => {
-                f.write_str("the cluster is paused; `fleet cluster resume` starts the apps")
-            }
-            Self::Copies { have, want } => {
-                write!(f, "{have} of {want} control nodes have the artefact")
-            }
-        }
-    }
+/// Lists the number of nodes that each filter rejected.
+pub(crate) fn list_refusals(refusals: &[Refusal]) -> String {
+    Vec::from_iter(refusals.iter().map(Refusal::to_string)).join(", ")
 }
 
-/// Appends the number of nodes that each filter rejected.
-pub(crate) fn write_refusals(f: &mut fmt::Formatter<'_>, refusals: &[Refusal]) -> fmt::Result {
-    for (index, refusal) in refusals.iter().enumerate() {
-        let separator = if index == 0 { ": " } else { ", " };
-        write!(f, "{separator}{} {}", refusal.nodes, refusal.why)?;
+/// Returns the refusals, if there are any, as the end of a sentence.
+pub(crate) fn because(refusals: &[Refusal]) -> String {
+    let colon = if refusals.is_empty() { "" } else { ": " };
+    format!("{colon}{}", list_refusals(refusals))
+}
+
+fn remark(text: &Option<impl fmt::Display>) -> String {
+    text.iter().map(|text| format!("; {text}")).collect()
+}
+
+fn fulfilled(condition: &Condition) -> &'static str {
+    match condition {
+        Condition::Started => "has started",
+        Condition::Healthy => "is healthy",
+        Condition::Completed => "has completed",
     }
-    Ok(())
 }
 
 struct List<'a>(&'a [NodeName]);

@@ -12,6 +12,7 @@ use crate::{
         health::START_ATTEMPTS,
         replication::{Member, Mode},
     },
+    rules::report::list_refusals,
 };
 
 /// Returns why a durable resource is not protected, or `None` if it is.
@@ -67,10 +68,12 @@ pub(super) fn of_standby(state: &State, resource: &Resource) -> Option<String> {
         && let Err(refusals) =
             Placer::of(state, state.now).place_instance(resource, Member::Standby)
     {
-        let counts = Vec::from_iter(refusals.iter().map(|it| format!("{} {}", it.nodes, it.why)));
         return Some(match state.nodes_with(Role::Worker).count() {
             1 => "its standby needs a second worker".to_owned(),
-            _ => format!("no node can take its standby ({})", counts.join(", ")),
+            _ => format!(
+                "no node can take its standby ({})",
+                list_refusals(&refusals)
+            ),
         });
     }
     let (name, node) = (standby.node_name(state), standby.data_node(state));

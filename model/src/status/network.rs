@@ -11,7 +11,7 @@ use crate::{
     },
     ids::NodeId,
     port::TransportPort,
-    route,
+    route, text,
 };
 
 /// The number of nodes that one message names.
@@ -160,11 +160,7 @@ fn callers<'a>(
         Some((state.nodes.get(id)?.name.as_str(), probe))
     });
     let (names, probes): (Vec<_>, Vec<_>) = found.unzip();
-    let text = match names.split_at_checked(MAX_NAMES) {
-        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
-        _ => names.join(", "),
-    };
-    Some((text, probes.first()?))
+    Some((text::list(names, MAX_NAMES), probes.first()?))
 }
 
 fn remedy(probe: &Probe) -> String {

@@ -15,6 +15,7 @@ use crate::{
     manifest::Service,
     placement::{self, Effort, Placer},
     rules::previews,
+    text,
 };
 
 /// The maximum number of names in one note. A `.env` file can have hundreds.
@@ -48,12 +49,7 @@ fn loaded<'a>(state: &'a State, key: &EnvironmentKey, id: &ReleaseId) -> Option<
 /// Returns the names, sorted and separated by commas, or `None` if there are none.
 pub(super) fn list<T: Display + Ord>(names: impl IntoIterator<Item = T>) -> Option<String> {
     let names: BTreeSet<T> = names.into_iter().collect();
-    let shown: Vec<_> = names.iter().take(MAX_NAMES).map(T::to_string).collect();
-    match names.len() - shown.len() {
-        _ if shown.is_empty() => None,
-        0 => Some(shown.join(", ")),
-        more => Some(format!("{} and {more} more", shown.join(", "))),
-    }
+    (!names.is_empty()).then(|| text::list(names, MAX_NAMES))
 }
 
 /// Whether the environment has a live release, and `release` has another build or other variables.

@@ -13,7 +13,7 @@ pub use self::{cluster::slow_notes, status::Sections, tracker::Tracker};
 use super::{Problem, ProblemKind, Severity};
 use crate::{
     State, Time, history::visits::Visits, ids::EnvironmentKey, plan::Observations,
-    rules::report::Waiting, team::problem::Key,
+    rules::report::Waiting, team::problem::Key, text,
 };
 
 /// What a control node knows beside the state. Only the leader has more than `nodes`.
@@ -88,9 +88,7 @@ pub fn merged(mut all: Vec<Problem>) -> Vec<Problem> {
     let groups = all.chunk_by(|a, b| a.key() == b.key());
     let mut all = Vec::from_iter(groups.map(|group| {
         let mut first = group[0].clone();
-        if group.len() > 1 {
-            first.detail += &format!(" (and {} more)", group.len() - 1);
-        }
+        first.detail = text::and_more(&first.detail, group.len() - 1);
         first
     }));
     all.sort_by_key(|it| (Reverse(it.severity), it.kind));

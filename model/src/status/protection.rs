@@ -15,7 +15,9 @@ use crate::{
     ids::{EnvironmentKey, VolumeId},
     placement::{Placer, moves::VolumeGroup},
     process::{health::START_ATTEMPTS, replication::Member},
-    rules::{report::Refusal, timers},
+    rules::report::list_refusals,
+    rules::timers,
+    text,
 };
 
 /// The second copy that the policy gives to a resource, or to volumes that must be on one node.
@@ -150,11 +152,7 @@ fn of_missing_mirror(
             }
             Ok(_) => "it does not start".to_owned(),
             Err(refusals) if refusals.is_empty() => "its mirror needs a second worker".to_owned(),
-            Err(refusals) => {
-                let count = |it: &Refusal| format!("{} {}", it.nodes, it.why);
-                let counts = Vec::from_iter(refusals.iter().map(count));
-                format!("no node can take its mirror ({})", counts.join(", "))
-            }
+            Err(refusals) => format!("no node can take its mirror ({})", list_refusals(&refusals)),
         }
     };
     (None, Some(Gap::lasting(text)))
@@ -205,14 +203,10 @@ pub fn summary(state: &State, gaps: &[Gap]) -> String {
             "the cluster survives any one node, except for resources with durable: false".to_owned()
         }
         [] => "the cluster survives any one node".to_owned(),
-        [first, rest @ ..] => {
-            let more = (!rest.is_empty()).then(|| format!(" (and {} more)", rest.len()));
-            format!(
-                "the cluster would not survive the loss of a node: {}{}",
-                first.text,
-                more.unwrap_or_default()
-            )
-        }
+        [first, rest @ ..] => format!(
+            "the cluster would not survive the loss of a node: {}",
+            text::and_more(&first.text, rest.len())
+        ),
     }
 }
 

@@ -13,6 +13,7 @@ use crate::{
     ids::EnvironmentKey,
     rules::permission::{Need, Principal},
     team::{Credential, GROUP_PREFIX, Grant, Role, Scope, TokenKind, UserKind},
+    text,
 };
 
 /// The maximum number of lines about one kind of access.
@@ -112,7 +113,7 @@ pub(super) fn of_removed_control_nodes(state: &State) -> Option<String> {
         format!(
             "the operator token and the keys on the disks of removed control nodes still work ({}); \
              unless those disks are erased: fleet cluster key rotate --compromised",
-            names(nodes)
+            text::list(nodes, MAX_NAMES)
         )
     })
 }
@@ -198,7 +199,7 @@ impl<'a> Loss<'a> {
             format!(
                 "{} could read the variables of {}; replace the secrets among them: fleet env set",
                 self.name,
-                names(keys)
+                text::list(keys, MAX_NAMES)
             )
         })
     }
@@ -289,7 +290,7 @@ fn other_credentials(revoked: &Principal<'_>, now: Time) -> Option<String> {
         format!(
             "the newer tokens and SSH keys of {} still work; to end them: {}",
             token.user,
-            names(commands)
+            text::list(commands, MAX_NAMES)
         )
     })
 }
@@ -322,7 +323,7 @@ fn join_tokens(state: &State, now: Time) -> impl Iterator<Item = String> {
         .map(|(id, it)| {
             format!(
                 "the join token {id} still admits a node as {}; to end it: fleet node token revoke {id}",
-                names(it.roles.iter().map(|role| role.as_str()))
+                text::list(it.roles.iter().map(|role| role.as_str()), MAX_NAMES)
             )
         })
 }
@@ -333,13 +334,4 @@ fn limited(mut lines: impl Iterator<Item = String>) -> Vec<String> {
         first.push(format!("the same holds for {rest} more"));
     }
     first
-}
-
-fn names(all: impl IntoIterator<Item: ToString>) -> String {
-    let mut all = all.into_iter();
-    let first = Vec::from_iter(all.by_ref().take(MAX_NAMES).map(|it| it.to_string())).join(", ");
-    match all.count() {
-        0 => first,
-        rest => format!("{first} and {rest} more"),
-    }
 }

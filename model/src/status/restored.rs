@@ -12,6 +12,7 @@ use crate::{
     plan::pending_data::obstacle,
     rules::coverage::{DataCoverage, Saved},
     rules::{archives, pending_data},
+    text,
 };
 
 /// The status of one resource or volume after a restore of the cluster.
@@ -171,8 +172,5 @@ fn not_loaded(state: &State) -> Option<String> {
         }
     });
     let first = details.next()?;
-    Some(match details.count() {
-        0 => first,
-        more => format!("{first} (and {more} more)"),
-    })
+    Some(text::and_more(&first, details.count()))
 }

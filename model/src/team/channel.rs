@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_wire::Wire;
+use strum::IntoStaticStr;
 
 pub use super::topic::Topic;
 use super::{grant::Scope, problem::Key};
@@ -34,7 +35,8 @@ pub struct Channel {
     pub revision: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Format {
     #[wire(1)]
     Slack,
@@ -51,13 +53,7 @@ pub enum Format {
 impl Format {
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Slack => "slack",
-            Self::Discord => "discord",
-            Self::Email => "email",
-            Self::Webhook => "webhook",
-            Self::Syslog => "syslog",
-        }
+        self.into()
     }
 }
 

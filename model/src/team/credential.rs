@@ -1,7 +1,8 @@
 //! Tokens, and the other ways in which a caller proves who it is.
 
-use std::{collections::BTreeSet, fmt, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
+use derive_more::Display;
 use fleet_wire::Wire;
 
 use super::grant::Grant;
@@ -14,37 +15,30 @@ use crate::{
 const DAY: u64 = 86_400;
 
 /// Names what a caller has presented. It contains no secret.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
+#[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum Credential {
     /// A caller that is signing in.
     #[wire(1)]
+    #[display("none")]
     Anonymous,
     /// The operator token with this [`token_id`].
     #[wire(2)]
+    #[display("operator token")]
     Operator(Arc<str>),
     #[wire(3)]
+    #[display("token {_0}")]
     Token(Arc<str>),
     /// The SSH key with this fingerprint.
     #[wire(4)]
+    #[display("key {_0}")]
     SshKey(String),
     #[wire(5)]
+    #[display("node {_0}")]
     Node(NodeId),
     /// The webhook and the remote repository of this app.
     #[wire(6)]
+    #[display("repository of {_0}")]
     Git(AppName),
-}
-
-impl fmt::Display for Credential {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Anonymous => f.write_str("none"),
-            Self::Operator(_) => f.write_str("operator token"),
-            Self::Token(id) => write!(f, "token {id}"),
-            Self::SshKey(fingerprint) => write!(f, "key {fingerprint}"),
-            Self::Node(id) => write!(f, "node {id}"),
-            Self::Git(app) => write!(f, "repository of {app}"),
-        }
-    }
 }
 
 /// Returns the public id of the token with this SHA-256.

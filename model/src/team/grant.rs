@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use derive_more::Display;
 use fleet_wire::Wire;
 
 use crate::{
@@ -11,7 +12,8 @@ use crate::{
 };
 
 /// Each role includes those before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Wire)]
+#[display(rename_all = "lowercase")]
 pub enum Role {
     #[wire(1)]
     Viewer,
@@ -31,17 +33,6 @@ impl Role {
         found.ok_or_else(|| {
             Rejection::new(Code::InvalidValue, format!("there is no role {text:?}"))
                 .hint("use viewer, deployer, developer or admin")
-        })
-    }
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Viewer => "viewer",
-            Self::Deployer => "deployer",
-            Self::Developer => "developer",
-            Self::Admin => "admin",
         })
     }
 }
@@ -139,7 +130,8 @@ impl fmt::Display for Scope {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+#[derive(Clone, Debug, Display, PartialEq, Eq, Wire)]
+#[display("{role} on {scope}")]
 pub struct Grant {
     #[wire(1)]
     pub role: Role,
@@ -156,11 +148,5 @@ impl Grant {
             is_protected && self.role < Role::Admin && self.scope.environment.is_none();
         let role = if is_reduced { Role::Viewer } else { self.role };
         self.scope.includes(scope).then_some(role)
-    }
-}
-
-impl fmt::Display for Grant {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} on {}", self.role, self.scope)
     }
 }

@@ -1,11 +1,13 @@
 //! The groups of notifications to which a channel subscribes.
 
 use fleet_wire::Wire;
+use strum::{IntoStaticStr, VariantArray};
 
 use crate::{Rejection, rejection::Code};
 
 /// A group of notifications. The command line calls it a type, as Anchor Fleet did.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "snake_case")]
 pub enum Topic {
     #[wire(1)]
     Development,
@@ -25,40 +27,24 @@ pub enum Topic {
 
 impl Topic {
     pub const DEFAULTS: [Self; 2] = [Self::Development, Self::Operations];
-    const ALL: [Self; 7] = [
-        Self::Development,
-        Self::Operations,
-        Self::Deploys,
-        Self::ResourceManagement,
-        Self::UserManagement,
-        Self::Billing,
-        Self::Audit,
-    ];
 
     pub fn parse(text: &str) -> Result<Self, Rejection> {
-        let found = Self::ALL.into_iter().find(|topic| topic.as_str() == text);
+        let found = Self::VARIANTS
+            .iter()
+            .copied()
+            .find(|topic| topic.as_str() == text);
         found.ok_or_else(|| {
+            let names = Vec::from_iter(Self::VARIANTS.iter().map(|topic| topic.as_str()));
             Rejection::new(
                 Code::InvalidValue,
                 format!("there is no type of notification {text:?}"),
             )
-            .hint(format!(
-                "use one of: {}",
-                Self::ALL.map(Self::as_str).join(", ")
-            ))
+            .hint(format!("use one of: {}", names.join(", ")))
         })
     }
 
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Development => "development",
-            Self::Operations => "operations",
-            Self::Deploys => "deploys",
-            Self::ResourceManagement => "resource_management",
-            Self::UserManagement => "user_management",
-            Self::Billing => "billing",
-            Self::Audit => "audit",
-        }
+        self.into()
     }
 }

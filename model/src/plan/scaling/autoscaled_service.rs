@@ -1,6 +1,8 @@
 //! Builds the [`DecisionInput`] of a service from the state and the leader's observations.
 
-use std::{borrow::Cow, fmt};
+use std::borrow::Cow;
+
+use derive_more::Display;
 
 use crate::{
     State, Time,
@@ -52,37 +54,28 @@ pub(crate) struct AutoscaledService<'a> {
 }
 
 /// Why a service is not autoscaled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub(crate) enum SkipReason {
+    #[display("the service no longer exists")]
     Gone,
     /// It is an agent service, with one frontend per node.
+    #[display("no change: an agent has one frontend per node")]
     Agent,
     /// Its minimum equals its maximum.
+    #[display("no change: the minimum equals the maximum")]
     FixedCount,
     /// Its release is being loaded, unloaded, or has failed.
+    #[display("no change: the release is {_0}")]
     Status(&'static str),
     /// An activation is scaling its release to the count of the active one.
+    #[display("the release is being activated and gets the count of the active one")]
     WarmingUp,
     /// A promotion is scaling its release down.
+    #[display("a promotion is replacing its frontends")]
     BeingReplaced,
     /// It has no samples yet.
+    #[display("no change: its frontends have not reported yet")]
     NoSamples,
-}
-
-impl fmt::Display for SkipReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Gone => f.write_str("the service no longer exists"),
-            Self::Agent => f.write_str("no change: an agent has one frontend per node"),
-            Self::FixedCount => f.write_str("no change: the minimum equals the maximum"),
-            Self::Status(status) => write!(f, "no change: the release is {status}"),
-            Self::WarmingUp => {
-                f.write_str("the release is being activated and gets the count of the active one")
-            }
-            Self::BeingReplaced => f.write_str("a promotion is replacing its frontends"),
-            Self::NoSamples => f.write_str("no change: its frontends have not reported yet"),
-        }
-    }
 }
 
 impl<'a> AutoscaledService<'a> {

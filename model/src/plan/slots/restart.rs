@@ -7,7 +7,7 @@ use crate::{
     placement,
     process::frontend::{Desired, Frontend, Phase},
     rollout::rolling::bounds,
-    rules::report::{Reason, Refusal},
+    rules::report::{Reason, Refusal, list_refusals},
     state::Group,
 };
 
@@ -109,12 +109,7 @@ fn next_to_stop(
     if next.is_none()
         && let Some(frontend) = reconciler.occupants(group, *first).first()
     {
-        let why = refusals(*first);
-        let why: Vec<String> = why
-            .iter()
-            .map(|refusal| format!("{} {}", refusal.nodes, refusal.why))
-            .collect();
-        let why = why.join(", ");
+        let why = list_refusals(&refusals(*first));
         let reason = Reason::Stuck {
             frontend: frontend.name(),
             why: format!("is not restarted because no node can take its replacement: {why}"),

@@ -8,6 +8,7 @@ use crate::{
     app::preview::Settings,
     ids::EnvironmentKey,
     team::{Grant, Role, Scope},
+    text,
 };
 
 /// The number of users and groups that a warning names.
@@ -21,11 +22,10 @@ pub fn warning(state: &State, source: &EnvironmentKey, target: &EnvironmentKey) 
         return None;
     }
     let readers = new_readers(state, &from, &to, is_protected(state, &to));
-    let names = match readers.len() {
-        0 => return None,
-        1..=NAMED => readers.join(", "),
-        count => format!("{} and {} more", readers[..NAMED].join(", "), count - NAMED),
-    };
+    if readers.is_empty() {
+        return None;
+    }
+    let names = text::list(readers, NAMED);
     let EnvironmentKey { app, name } = target;
     let remedy = match new_readers(state, &from, &to, true).is_empty() {
         true => format!("to prevent that: fleet env protected {name} on -a {app}"),

@@ -50,7 +50,7 @@ use crate::{
     cluster::balance::Balance,
     cluster::event::Event,
     cluster::format::FormatLevel,
-    cluster::node::{Node, Role},
+    cluster::node::{Node, Role, Vote},
     cluster::registry::Registry,
     cluster::ssh::SshKey,
     cluster::trust::Trust,
@@ -271,15 +271,7 @@ impl State {
         state
             .whitelists
             .insert(ALLOW_ALL.into(), Whitelist::allow_all());
-        let self_signed = Certificate {
-            name: SELF_SIGNED.into(),
-            created: Time::default(),
-            uploaded: Time::default(),
-            route_version: 0,
-            issued: None,
-            last_warning_days: None,
-            managed: None,
-        };
+        let self_signed = Certificate::new(SELF_SIGNED.into(), Time::default(), 0);
         state.certificates.insert(SELF_SIGNED.into(), self_signed);
         state.cluster.private_from = Some(FrontendId(state.next_id));
         state
@@ -366,9 +358,21 @@ impl State {
             .take_while(move |it| it.key.app == *app)
     }
 
+    /// Returns the keys of an app's environments, for a loop that changes the state.
+    pub(crate) fn environment_keys(&self, app: &AppName) -> Vec<EnvironmentKey> {
+        let all = self.environments_of(app);
+        all.map(|environment| environment.key.clone()).collect()
+    }
+
     /// Nodes with a role, in id order.
     pub fn nodes_with(&self, role: Role) -> impl Iterator<Item = &Node> {
         self.nodes.values().filter(move |node| node.has(role))
+    }
+
+    /// Returns the control nodes that the operator has not demoted.
+    pub(crate) fn possible_voters(&self) -> impl Iterator<Item = &Node> {
+        let control = self.nodes_with(Role::Control);
+        control.filter(|node| node.vote != Vote::Never)
     }
 
     /// Returns `None` if any worker has the capability. Otherwise returns the reason of the first

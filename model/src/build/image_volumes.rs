@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use super::{Build, image::Image};
-use crate::manifest::{Completion, MAX_MOUNTS, Service, ServiceMount, Storage};
+use crate::{
+    manifest::{Completion, MAX_MOUNTS, Service, ServiceMount, Storage},
+    written::is_within,
+};
 
 /// Images declare these only so that they work with a read-only root.
 const TEMPORARY: [&str; 5] = ["/run", "/tmp", "/var/cache", "/var/run", "/var/tmp"];
@@ -20,10 +23,7 @@ impl Image {
         let mut paths: Vec<_> = declared
             .map(|(path, _)| format!("/{}", path.trim_matches('/')))
             .collect();
-        paths.retain(|path| {
-            let mut rests = covered.iter().filter_map(|it| path.strip_prefix(it));
-            !rests.any(|rest| rest.is_empty() || rest.starts_with('/'))
-        });
+        paths.retain(|path| !covered.iter().any(|parent| is_within(path, parent)));
         paths.sort();
         paths.dedup();
         paths

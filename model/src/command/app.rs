@@ -85,7 +85,7 @@ pub(super) fn delete(
             ));
         }
     }
-    let keys: Vec<_> = state.environments_of(name).map(|e| e.key.clone()).collect();
+    let keys = state.environment_keys(name);
     for key in &keys {
         super::snapshot::lifecycle::require_final_snapshot(state, key)?;
     }
@@ -102,8 +102,7 @@ pub(super) fn delete(
 }
 
 fn remove(state: &mut State, name: &AppName, actor: &Arc<str>) {
-    let keys: Vec<_> = state.environments_of(name).map(|e| e.key.clone()).collect();
-    for key in keys {
+    for key in state.environment_keys(name) {
         environment::forget(state, &key);
     }
     state.repositories.remove(name);

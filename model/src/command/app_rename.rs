@@ -43,7 +43,7 @@ pub(super) fn apply(
         (app.name, app.revision) = (to.clone(), state.index);
         state.apps.insert(to.clone(), app);
     }
-    for key in Vec::from_iter(state.environments_of(from).map(|it| it.key.clone())) {
+    for key in state.environment_keys(from) {
         if let Some(environment) = state.environments.get_mut(&key) {
             environment.stored_app.get_or_insert(from.clone());
         }
@@ -57,7 +57,7 @@ pub(super) fn apply(
     renaming.of_releases(state);
     renaming.of_data(state);
     renaming.of_access(state);
-    for key in Vec::from_iter(state.environments_of(to).map(|it| it.key.clone())) {
+    for key in state.environment_keys(to) {
         super::domains::copy_to_new_hosts(state, &key);
     }
     state.record_for_app(
@@ -85,7 +85,7 @@ pub(super) fn release_name(state: &mut State, name: &AppName) {
         .cluster_domains()
         .map(|domain| format!(".{name}.{domain}"))
         .collect();
-    for key in Vec::from_iter(state.environments_of(&app).map(|it| it.key.clone())) {
+    for key in state.environment_keys(&app) {
         if let Some(environment) = state.environments.get_mut(&key) {
             crate::base::maps::retain(&mut environment.domains, |it, _| {
                 !suffixes.iter().any(|suffix| it.host.ends_with(suffix))

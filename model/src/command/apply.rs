@@ -89,7 +89,9 @@ impl State {
 
     fn dispatch(&mut self, entry: Entry) -> Result<Detail, Rejection> {
         let actor = &entry.actor;
-        super::pause::admit(self, &entry.command)?;
+        if super::pause::needs_resume(&entry.command) {
+            super::checks::refuse_if_paused(self)?;
+        }
         match entry.command {
             Command::InitCluster { id, name, domain } => cluster::init(self, id, name, domain),
             Command::RestoreCluster(restored) => recovery::restore(self, restored),

@@ -15,6 +15,7 @@ use crate::{
     State,
     cluster::event,
     ids::EnvironmentKey,
+    maps::retain,
     port::{Protocol, TransportPort},
     rules::reference,
 };
@@ -50,11 +51,9 @@ pub(super) fn assign_ports(state: &mut State, key: &EnvironmentKey) -> Result<()
     let Some(environment) = state.environments.get_mut(key) else {
         return Ok(());
     };
-    let still_requested = environment.balancer_ports.iter();
-    let still_requested = still_requested.filter(|(port, _)| requested.contains(port));
-    environment.balancer_ports = still_requested
-        .map(|(port, number)| (*port, *number))
-        .collect();
+    retain(&mut environment.balancer_ports, |port, _| {
+        requested.contains(port)
+    });
     let assigned = environment.balancer_ports.clone();
     for &port in requested
         .iter()

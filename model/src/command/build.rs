@@ -16,6 +16,7 @@ use crate::{
     cluster::event::{self, Description},
     ids::{AppName, BuildId, Digest, EnvironmentKey, EnvironmentName, NodeId},
     manifest::{Manifest, Scale},
+    maps::retain,
     rules::{copies, reference},
 };
 
@@ -169,13 +170,7 @@ pub(super) fn describe(name: &str, message: &str) -> String {
 
 /// Completes the builds that have enough replicas after control nodes were removed.
 pub(super) fn complete_all(state: &mut State) {
-    let running: Vec<_> = state
-        .builds
-        .values()
-        .filter(|build| build.status == BuildStatus::Running)
-        .map(|build| build.id.clone())
-        .collect();
-    for id in &running {
+    for id in state.builds.clone().keys() {
         complete(state, id);
     }
 }
@@ -303,8 +298,7 @@ pub(super) fn destroy(
         return Err(Rejection::new(Code::InUse, message)
             .hint("the release is deleted automatically when nothing needs it"));
     }
-    let environments: Vec<_> = state.environments_of(app).map(|e| e.key.clone()).collect();
-    for key in &environments {
+    for key in &state.environment_keys(app) {
         super::base::remove_build(state, key, &build.id);
     }
     state.builds.remove(&build.id);
@@ -314,15 +308,9 @@ pub(super) fn destroy(
         .environments_of(app)
         .filter_map(|e| e.newest_release.clone())
         .collect();
-    let unloadable: Vec<_> = state
-        .releases
-        .values()
-        .filter(|r| r.build.as_ref() == Some(&build.id) && !newest_releases.contains(&r.id))
-        .map(|r| r.id.clone())
-        .collect();
-    for release in unloadable {
-        state.releases.remove(&release);
-    }
+    retain(&mut state.releases, |id, release| {
+        release.build.as_ref() != Some(&build.id) || newest_releases.contains(id)
+    });
     let message = format!("release {} destroyed", build.name);
     let event = event::build::destroyed(&build.id, message);
     state.record_for_app(actor, &build.app, build.name.clone(), event);

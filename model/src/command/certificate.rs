@@ -277,14 +277,11 @@ pub(super) fn describe_expiry(days: i64) -> String {
 pub(super) fn put(state: &mut State, name: &Arc<str>, issued: IssuedCertificate) {
     reroute_domains(state, name, Some(&issued));
     let created = state.certificates.get(name).map(|before| before.created);
+    let route_version = bump_route_version(state);
     let certificate = Certificate {
-        name: name.clone(),
         created: created.unwrap_or(state.now),
-        uploaded: state.now,
-        route_version: bump_route_version(state),
         issued: Some(Arc::new(issued)),
-        last_warning_days: None,
-        managed: None,
+        ..Certificate::new(name.clone(), state.now, route_version)
     };
     state.certificates.insert(name.clone(), certificate);
 }

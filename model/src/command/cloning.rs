@@ -10,7 +10,7 @@ use super::{
     Code, Detail, EnvironmentOptions, Rejection,
     checks::{invalid, refuse_if_cloning, refuse_if_destroying},
     environment, release, restore, settings, snapshot,
-    status::touch,
+    status::{edit_environment, touch},
     system_actor,
 };
 use crate::{
@@ -84,12 +84,11 @@ fn inherit(
             .copied_from
             .splice(..excess, [source.key.name.clone()]);
     }
-    settings::change(state, key, |settings| *settings = copied)?;
-    if let Some(environment) = state.environments.get_mut(key) {
-        environment.masked_variables = source.masked_variables.clone();
-        // The build may still use these names.
-        environment.former_names = source.former_names.clone();
-    }
+    let environment = edit_environment(state, key)?;
+    environment.settings = copied;
+    environment.masked_variables = source.masked_variables.clone();
+    // The build may still use these names.
+    environment.former_names = source.former_names.clone();
     let name = &source.key.name;
     if build.is_some() || !variables.is_empty() {
         release::create(

@@ -106,12 +106,7 @@ pub(super) fn check_sign_in_host(state: &State, provider: &Provider) -> Result<(
     let is_generated = host
         .strip_suffix(&format!(".{domain}"))
         .is_some_and(|labels| labels.contains('.'));
-    if is_generated
-        || names_for(state, provider)
-            .iter()
-            .any(|name| !state.users_of_host(name).is_empty())
-        || !state.users_of_host(host).is_empty()
-    {
+    if is_generated || !state.receivers_of_host(host).is_empty() {
         return Err(Rejection::new(
             Code::InUse,
             format!("{host} is a host of apps, which could then read sign-ins"),
@@ -119,19 +114,6 @@ pub(super) fn check_sign_in_host(state: &State, provider: &Provider) -> Result<(
         .hint(format!("omit --url to use dashboard.{domain}")));
     }
     Ok(())
-}
-
-/// Returns the domains that would route the host of a sign-in page: itself and the wildcards above
-/// it. No custom domain routes a host below the cluster's domain.
-fn names_for(state: &State, provider: &Provider) -> Vec<String> {
-    let host = provider.cluster_host();
-    if host.ends_with(&format!(".{}", state.cluster.domain)) {
-        return Vec::new();
-    }
-    let wildcards = host
-        .match_indices('.')
-        .map(|(at, _)| format!("*{}", &host[at..]));
-    wildcards.chain([host.to_owned()]).collect()
 }
 
 fn domain_in_use(domain: &str, service: &ServiceName, owner: &EnvironmentKey) -> Rejection {
@@ -156,11 +138,9 @@ fn owner(state: &State, key: &EnvironmentKey, domain: &str) -> Option<Environmen
 
 /// Whether a domain would route the host of a sign-in page.
 pub(super) fn is_sign_in_host(state: &State, domain: &str) -> bool {
-    state
-        .team
-        .providers
-        .values()
-        .any(|it| it.cluster_host() == domain || names_for(state, it).iter().any(|it| it == domain))
+    let hosts = state.team.providers.values().map(Provider::cluster_host);
+    let mut routing = hosts.flat_map(|host| state.domains_routing(host));
+    routing.any(|name| name == domain)
 }
 
 /// Rejects a manifest without a service that an added domain leads to.

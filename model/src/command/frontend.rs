@@ -282,6 +282,16 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
     Ok(Detail::Batch { applied, stale })
 }
 
+/// Stops the frontends, except those that are stopping already.
+pub(super) fn stop_all(state: &mut State, ids: Vec<FrontendId>, why: &str) {
+    let frontends = ids.into_iter().filter_map(|id| state.frontends.get(&id));
+    let running = frontends.filter(|frontend| frontend.desired < Desired::Stop);
+    let steps = running.map(|frontend| Step::new(frontend, Action::Stop { why: why.into() }));
+    let steps = steps.collect();
+    // This is rejected only if there are no steps.
+    let _ = step(state, steps);
+}
+
 pub(super) fn record_if_drained(state: &mut State, node: NodeId) {
     let drained = state.nodes.get(&node).filter(|node| node.draining);
     let Some(name) = drained.map(|node| node.name.clone()) else {

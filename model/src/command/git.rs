@@ -12,7 +12,7 @@ use super::{
     Code, Detail, Rejection,
     checks::{find_app, writable_environment},
     settings,
-    status::touch,
+    status::edit_environment,
 };
 use crate::{
     State,
@@ -211,13 +211,9 @@ impl Edit<'_> {
         if before.map(|t| (t.branch.clone(), t.action)) == target {
             return Ok(());
         }
-        if let Some(environment) = self.state.environments.get_mut(&key) {
-            environment.settings.tracked_branches = target
-                .iter()
-                .map(|(branch, _)| branch.to_string())
-                .collect();
-        }
-        touch(self.state, &key);
+        let branches = target.iter().map(|(branch, _)| branch.to_string());
+        let environment = edit_environment(self.state, &key)?;
+        environment.settings.tracked_branches = branches.collect();
         let loaded = self
             .repository
             .trackers

@@ -9,7 +9,7 @@ use imbl::{OrdMap, OrdSet};
 
 use super::{
     Code, Detail, NewBuild, Rejection, SqlScriptChange, app, build, checks::invalid, cloning,
-    environment, settings, snapshot::lifecycle, sql_script,
+    environment, snapshot::lifecycle, sql_script, status,
 };
 use crate::{
     State,
@@ -189,13 +189,12 @@ fn configure(
             )),
         );
     }
-    settings::change(state, key, |it| *it = imported.settings.clone())?;
-    if let Some(environment) = state.environments.get_mut(key) {
-        environment.variables = imported.variables.clone();
-        environment.masked_variables = imported.masked_variables.clone();
-        environment.write_only = imported.write_only.clone();
-        environment.former_names = imported.former_names.clone();
-    }
+    let environment = status::edit_environment(state, key)?;
+    environment.settings = imported.settings.clone();
+    environment.variables = imported.variables.clone();
+    environment.masked_variables = imported.masked_variables.clone();
+    environment.write_only = imported.write_only.clone();
+    environment.former_names = imported.former_names.clone();
     Ok(())
 }
 

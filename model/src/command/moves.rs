@@ -16,6 +16,7 @@ use crate::{
     data::moves::{Item, Location, Move, Phase, Space},
     data::volume::{COPY_CAPABILITY, Kind, Volume},
     ids::{EnvironmentKey, MoveId, NodeId, VolumeId},
+    maps::retain,
     placement::{mirrors, moves::VolumeGroup},
     rules::{moves, reference, report::Refusal},
 };
@@ -388,6 +389,5 @@ pub(super) fn forget_environment(state: &mut State, key: &EnvironmentKey) {
     fail_all(state, "its environment was destroyed", |it| {
         it.environment == *key
     });
-    let others = state.moves.clone().into_iter();
-    state.moves = others.filter(|(_, it)| it.environment != *key).collect();
+    retain(&mut state.moves, |_, old| old.environment != *key);
 }

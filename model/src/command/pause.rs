@@ -2,23 +2,12 @@
 
 use std::sync::Arc;
 
-use super::{
-    AcmeChange, CertificateChange, Command, Detail, GitChange, JobCommand, Rejection,
-    checks::refuse_if_paused, timer,
-};
+use super::{AcmeChange, CertificateChange, Command, Detail, GitChange, JobCommand, timer};
 use crate::{State, cluster::event};
 
-/// Rejects the commands that start code of an app or contact a CA, and those that would wait for
-/// that without end. Loads, promotions and rollbacks check this themselves, because several commands
-/// begin them.
-pub(super) fn admit(state: &State, command: &Command) -> Result<(), Rejection> {
-    match needs_resume(command) {
-        true => refuse_if_paused(state),
-        false => Ok(()),
-    }
-}
-
-fn needs_resume(command: &Command) -> bool {
+/// Whether a command starts code of an app or contacts a CA, or would wait for that without end.
+/// Loads, promotions and rollbacks check the pause themselves, because several commands begin them.
+pub(super) fn needs_resume(command: &Command) -> bool {
     match command {
         Command::Activate { .. }
         | Command::Deactivate { .. }

@@ -172,11 +172,7 @@ pub(super) fn recover(
         .map(|node| node.id)
         .filter(|id| *id != survivor)
         .collect();
-    let names: Vec<String> = others
-        .iter()
-        .filter_map(|id| state.nodes.get(id))
-        .map(|node| node.name.clone())
-        .collect();
+    let names = Vec::from_iter(others.iter().map(|id| state.nodes[id].name.clone()));
     state.cluster.log_epoch = log_epoch;
     super::timer::skip_to_now(state);
     advance_counters(state);
@@ -230,24 +226,17 @@ fn refuse_if_epoch_has_begun(state: &State, log_epoch: u64) -> Result<(), Reject
 /// Marks builds as failed if any of their files is no longer stored on a node. An upload of the
 /// same content restores them.
 fn fail_builds_without_replicas(state: &mut State) {
-    let (now, index) = (state.now, state.index);
-    let lost: Vec<_> = state
-        .builds
-        .values()
-        .filter(|build| build.copies() == 0)
-        .filter(|build| !matches!(build.status, BuildStatus::Failed { .. }))
-        .map(|build| build.id.clone())
-        .collect();
-    for id in &lost {
-        if let Some(build) = state.builds.get_mut(id) {
+    let mut lost = 0_usize;
+    update(&mut state.builds, |build| {
+        if build.copies() == 0 && !matches!(build.status, BuildStatus::Failed { .. }) {
             build::mark_failed(build, CauseKind::LostArtefact.into());
-            build.updated = now;
-            build.revision = index;
+            (build.updated, build.revision) = (state.now, state.index);
+            lost += 1;
         }
-    }
-    if !lost.is_empty() {
-        let message = format!("no copy is left of the artefacts of {} builds", lost.len());
-        let event = event::build::artefacts_lost(lost.len(), message);
+    });
+    if lost > 0 {
+        let message = format!("no copy is left of the artefacts of {lost} builds");
+        let event = event::build::artefacts_lost(lost, message);
         state.record(&system_actor(), None, "artefacts", event);
     }
 }

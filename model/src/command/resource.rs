@@ -221,9 +221,6 @@ pub(super) fn adopt(
     if !state.resources.contains_key(key) {
         create(state, key.clone(), definition.clone());
     }
-    if let Some(volume) = state.volumes.get_mut(&volume) {
-        volume.kind = volume::Kind::Resource;
-    }
     let is_other_version = definition.is_postgres()
         && state
             .resources
@@ -268,14 +265,6 @@ fn is_foreign_secret(state: &State, key: &ResourceKey, password: &Password) -> b
         })
 }
 
-/// Continues with the temporary `volume`, which is a copy of the data on a lost node.
-pub(super) fn take_over(state: &mut State, key: &ResourceKey, volume: VolumeId) {
-    if let Some(volume) = state.volumes.get_mut(&volume) {
-        volume.kind = volume::Kind::Resource;
-    }
-    replace_volume(state, key, volume, Reason::FailedOver);
-}
-
 /// Gives each database a standby or takes it away, after a change of the cluster's policy.
 pub(super) fn follow_policy(state: &mut State) {
     let before = state.clone();
@@ -302,13 +291,16 @@ pub(super) fn follow_policy(state: &mut State) {
     }
 }
 
-/// Starts a resource again on `volume`. Its old data is kept for `reason`.
+/// Starts a resource again on the temporary `volume`. Its old data is kept for `reason`.
 pub(super) fn replace_volume(
     state: &mut State,
     key: &ResourceKey,
     volume: VolumeId,
     reason: Reason,
 ) {
+    if let Some(volume) = state.volumes.get_mut(&volume) {
+        volume.kind = volume::Kind::Resource;
+    }
     reset(state, key, Some(volume), reason);
 }
 

@@ -7,6 +7,7 @@ use fleet_wire::Wire;
 use super::{
     Code, Detail, Rejection,
     checks::{refuse_if_rolling, writable_environment},
+    status::edit_environment,
 };
 use crate::{
     State,
@@ -78,17 +79,13 @@ pub(super) fn scale(
         super::fallback::keep_size(state, &active, &service, before.unwrap_or_default());
     }
     let (now, index) = (state.now, state.index);
-    let Some(environment) = state.environments.get_mut(key) else {
-        return Err(Rejection::stale("the environment"));
-    };
+    let environment = edit_environment(state, key)?;
     environment.settings.scale.insert(service.clone(), scaling);
     if scale.count == Some(0) {
         // No request may wake a service that was turned off.
         environment.sleep.services.remove(&service);
     }
     let has_slept = environment.sleep.release.is_some();
-    environment.updated = now;
-    environment.revision = index;
     let settings = environment.settings.clone();
     let loaded_keys: Vec<LoadedKey> = state.loaded_in(key).map(|(key, _)| key.clone()).collect();
     for loaded_key in loaded_keys {

@@ -8,6 +8,7 @@ use imbl::OrdMap;
 use super::{
     Code, Detail, Rejection,
     checks::{refuse_if_rolling, writable_environment},
+    status::edit_environment,
 };
 use crate::{
     State,
@@ -387,14 +388,8 @@ pub(super) fn change(
     key: &EnvironmentKey,
     change: impl FnOnce(&mut Settings),
 ) -> Result<Settings, Rejection> {
-    writable_environment(state, key)?;
-    let (now, index) = (state.now, state.index);
-    let Some(environment) = state.environments.get_mut(key) else {
-        return Err(Rejection::stale("the environment"));
-    };
-    let before = environment.settings.clone();
-    change(&mut environment.settings);
-    environment.updated = now;
-    environment.revision = index;
+    let settings = &mut edit_environment(state, key)?.settings;
+    let before = settings.clone();
+    change(settings);
     Ok(before)
 }

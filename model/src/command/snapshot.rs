@@ -142,10 +142,7 @@ pub(super) fn apply(
             environment::destroy(state, &key, actor)?;
         }
         SnapshotCommand::DeleteApp(name) => {
-            let keys: Vec<_> = state
-                .environments_of(&name)
-                .map(|e| e.key.clone())
-                .collect();
+            let keys = state.environment_keys(&name);
             keys.iter().for_each(|key| skip_final_snapshot(state, key));
             app::delete(state, &name, actor)?;
         }

@@ -10,6 +10,7 @@ use crate::{
     cluster::event,
     cluster::ssh::{MAX_ENVIRONMENTS, MAX_KEYS, SshKey},
     ids::EnvironmentKey,
+    maps::update,
     rules::reference,
 };
 
@@ -92,13 +93,9 @@ fn validate(state: &State, key: &SshKey) -> Result<(), Rejection> {
 /// Removes a destroyed environment from all keys, so that a later one with the same name does not
 /// inherit the access.
 pub(super) fn forget_environment(state: &mut State, environment: &EnvironmentKey) {
-    for (fingerprint, mut key) in state.ssh_keys.clone() {
-        if key
-            .environments
-            .as_mut()
-            .is_some_and(|allowed| allowed.remove(environment))
-        {
-            state.ssh_keys.insert(fingerprint, key);
+    update(&mut state.ssh_keys, |key| {
+        if let Some(allowed) = &mut key.environments {
+            allowed.remove(environment);
         }
-    }
+    });
 }

@@ -7,6 +7,7 @@ use crate::{
     cluster::node::Role,
     ids::{EnvironmentKey, NodeId},
     manifest::Manifest,
+    maps::retain,
     process::{
         frontend::{Frontend, Phase},
         health::BadStart,
@@ -77,11 +78,8 @@ fn is_slow(state: &State, it: &Frontend) -> bool {
 fn recover(state: &mut State, it: &Frontend) -> Option<()> {
     let all = &state.loaded.get(&it.loaded)?.bad_starts;
     all.get(&it.node).filter(|bad| bad.service == it.service)?;
-    let rest = all
-        .clone()
-        .into_iter()
-        .filter(|(_, bad)| bad.service != it.service);
-    state.loaded.get_mut(&it.loaded)?.bad_starts = rest.collect();
+    let all = &mut state.loaded.get_mut(&it.loaded)?.bad_starts;
+    retain(all, |_, bad| bad.service != it.service);
     Some(())
 }
 

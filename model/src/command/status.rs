@@ -3,7 +3,10 @@
 use super::Rejection;
 use crate::{
     State,
-    app::{environment::LoadedStatus, rollout::Phase},
+    app::{
+        environment::{Environment, LoadedStatus},
+        rollout::Phase,
+    },
     ids::{EnvironmentKey, LoadedKey},
 };
 
@@ -41,6 +44,16 @@ pub(super) fn touch(state: &mut State, key: &EnvironmentKey) {
         environment.updated = now;
         environment.revision = index;
     }
+}
+
+/// Returns an environment that may be changed, and marks it as changed.
+pub(super) fn edit_environment<'a>(
+    state: &'a mut State,
+    key: &EnvironmentKey,
+) -> Result<&'a mut Environment, Rejection> {
+    super::checks::writable_environment(state, key)?;
+    touch(state, key);
+    Ok(&mut state.environments[key])
 }
 
 pub(super) fn set_phase(

@@ -8,7 +8,7 @@ use super::{Code, Detail, Rejection, token};
 use crate::{
     Remedy, State,
     cluster::event,
-    maps::retain,
+    maps::{retain, update},
     rules::{permission, reference},
     team::{
         DashboardSettings, GROUP_PREFIX, Grant, Provider, Role, Scope, Subject, Token, TokenKind,
@@ -301,12 +301,9 @@ fn set_provider(
 /// Removes what names a deleted app or environment, because its name can be used again.
 pub(super) fn forget(state: &mut State, gone: &Scope) {
     let team = state.team_mut();
-    for (subject, grants) in &team.grants.clone() {
-        if grants.list.iter().any(|grant| gone.includes(&grant.scope)) {
-            let list = &mut team.grants.entry(subject.clone()).or_default().list;
-            list.retain(|grant| !gone.includes(&grant.scope));
-        }
-    }
+    update(&mut team.grants, |grants| {
+        grants.list.retain(|grant| !gone.includes(&grant.scope));
+    });
     retain(&mut team.grants, |_, grants| !grants.list.is_empty());
     retain(&mut team.tokens, |_, it| {
         it.limit.as_ref().is_none_or(|it| !gone.includes(&it.scope))

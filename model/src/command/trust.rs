@@ -15,6 +15,7 @@ use crate::{
     },
     cluster::{event, node::Role},
     ids::{Digest, NodeId},
+    maps::retain,
     time::Millis,
 };
 
@@ -213,7 +214,9 @@ fn create_token(
     if requested.ttl.0 == 0 || requested.ttl > MAX_TOKEN_TTL {
         return invalid("the lifetime of a join token must be above 0 and at most 168h".to_owned());
     }
-    remove_old_tokens(state);
+    retain(&mut state.trust.tokens, |_, token| {
+        token.expires.plus(TOKEN_RETENTION) >= state.now
+    });
     if state.trust.tokens.len() >= MAX_TOKENS {
         return Err(Rejection::new(
             Code::LimitReached,
@@ -244,20 +247,6 @@ fn create_token(
     };
     state.trust.tokens.insert(requested.id, token);
     Ok(Detail::Done)
-}
-
-fn remove_old_tokens(state: &mut State) {
-    let now = state.now;
-    let old: Vec<_> = state
-        .trust
-        .tokens
-        .iter()
-        .filter(|(_, token)| token.expires.plus(TOKEN_RETENTION) < now)
-        .map(|(id, _)| id.clone())
-        .collect();
-    for id in old {
-        state.trust.tokens.remove(&id);
-    }
 }
 
 fn revoke_token(state: &mut State, id: &str, actor: &Arc<str>) -> Result<Detail, Rejection> {

@@ -6,15 +6,15 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use fleet_wire::Wire;
 
-use super::{Action, Code, Detail, Rejection, Step, checks::refuse_if_protected, frontend, job};
+use super::{Code, Detail, Rejection, checks::refuse_if_protected, frontend, job};
 use crate::{
     State,
     cluster::{event, node::Lease},
     data::kept::Reason,
     data::volume::{Kind, size::Report},
-    ids::{EnvironmentKey, NodeId, ServiceName, VolumeId},
-    manifest::Manifest,
-    process::frontend::{Desired, Frontend},
+    ids::{EnvironmentKey, NodeId, VolumeId},
+    maps::retain,
+    process::frontend::Frontend,
     process::job::{Job, Status},
     process::replication::Mode,
     rules::reference,
@@ -119,7 +119,9 @@ fn destroy(
     let ids = find(state, key, name, "destroy")?;
     refuse_if_protected(environment, "have a volume destroyed")?;
     let frontends = frontends_using(state, key, name).filter(|frontend| frontend.is_live());
-    let jobs = jobs_using(state, key, name).filter(|job| job.status(state) != Status::Lost);
+    let jobs = state
+        .jobs_mounting(key, name)
+        .filter(|job| job.status(state) != Status::Lost);
     if let Some(user) = frontends
         .map(Frontend::name)
         .chain(jobs.map(Job::name))
@@ -176,26 +178,12 @@ pub(super) fn retire(state: &mut State, id: VolumeId) {
 /// no longer in use.
 pub(super) fn stop_users(state: &mut State, key: &EnvironmentKey, name: &str, what: &str) {
     let why = format!("volume {name} {what}");
-    let frontends = frontends_using(state, key, name).filter(|f| f.desired < Desired::Stop);
-    let step = |frontend: &Frontend| Step::new(frontend, Action::Stop { why: why.clone() });
-    let steps = frontends.map(step).collect();
-    let jobs: Vec<_> = jobs_using(state, key, name).map(|job| job.id).collect();
-    // This is rejected only if there are no steps.
-    let _ = frontend::step(state, steps);
+    let frontends = Vec::from_iter(frontends_using(state, key, name).map(|frontend| frontend.id));
+    let jobs = Vec::from_iter(state.jobs_mounting(key, name).map(|job| job.id));
+    frontend::stop_all(state, frontends, &why);
     for id in jobs {
         job::stop(state, id, &why);
     }
-}
-
-fn uses(
-    state: &State,
-    key: &EnvironmentKey,
-    manifest: &Manifest,
-    service: &ServiceName,
-    volume: &str,
-) -> bool {
-    let service = manifest.services.get(service);
-    service.is_some_and(|service| state.mounts_volume(key, service, volume))
 }
 
 fn frontends_using<'a>(
@@ -203,28 +191,10 @@ fn frontends_using<'a>(
     key: &'a EnvironmentKey,
     name: &'a str,
 ) -> impl Iterator<Item = &'a Frontend> {
-    state.loaded_in(key).flat_map(move |(key, loaded)| {
-        let frontends = state.frontends_of(key);
-        frontends.filter(move |frontend| {
-            uses(
-                state,
-                &key.environment,
-                &loaded.manifest,
-                &frontend.service,
-                name,
-            )
-        })
-    })
-}
-
-fn jobs_using<'a>(
-    state: &'a State,
-    key: &'a EnvironmentKey,
-    name: &'a str,
-) -> impl Iterator<Item = &'a Job> {
-    state.jobs.active_in(key).filter(move |job| {
-        let manifest = job.node.and_then(|_| job.manifest(state));
-        manifest.is_some_and(|manifest| uses(state, key, &manifest, &job.spec.service, name))
+    let all = (state.loaded_in(key)).flat_map(|(key, _)| state.frontends_of(key));
+    all.filter(move |frontend| {
+        let service = state.spec(&frontend.loaded, &frontend.service);
+        service.is_some_and(|service| state.mounts_volume(key, service, name))
     })
 }
 
@@ -305,6 +275,5 @@ pub(super) fn forget_nodes(state: &mut State, nodes: &BTreeSet<NodeId>) {
             );
         }
     }
-    let discarded = state.discarded_volumes.clone().into_iter();
-    state.discarded_volumes = discarded.filter(|(_, on)| !nodes.contains(on)).collect();
+    retain(&mut state.discarded_volumes, |_, on| !nodes.contains(on));
 }

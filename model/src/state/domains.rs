@@ -94,16 +94,20 @@ impl State {
     /// Returns the environments from which a domain with this host can take requests.
     #[must_use]
     pub fn receivers_of_host(&self, host: &str) -> BTreeSet<EnvironmentKey> {
-        let is_custom = !host.ends_with(&format!(".{}", self.cluster.domain));
-        let wildcards = host
-            .match_indices('.')
-            .filter(|_| is_custom)
-            .map(|(at, _)| format!("*{}", &host[at..]));
-        std::iter::once(host.to_owned())
-            .chain(wildcards)
-            .map(|it| self.users_of_host(&it))
-            .find(|it| !it.is_empty())
-            .unwrap_or_default()
+        let domains = self.domains_routing(host).into_iter();
+        let mut users = domains.map(|domain| self.users_of_host(&domain));
+        users.find(|users| !users.is_empty()).unwrap_or_default()
+    }
+
+    /// Returns the domains that would route `host`: itself and the wildcards above it, nearest
+    /// first. No wildcard routes a host below the cluster's domain.
+    pub(crate) fn domains_routing(&self, host: &str) -> Vec<String> {
+        let mut domains = vec![host.to_owned()];
+        if !host.ends_with(&format!(".{}", self.cluster.domain)) {
+            let dots = host.match_indices('.');
+            domains.extend(dots.map(|(at, _)| format!("*{}", &host[at..])));
+        }
+        domains
     }
 
     /// Returns the certificate for the host of an added domain: of those that cover it, the one that

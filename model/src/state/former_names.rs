@@ -9,6 +9,7 @@ use crate::{
     data::snapshot::{SourceKind, SourceName},
     ids::{EnvironmentKey, ResourceName, ServiceName},
     manifest::{Manifest, Service, Variables},
+    process::job::Job,
 };
 
 impl State {
@@ -95,5 +96,20 @@ impl State {
     pub fn mounts_volume(&self, key: &EnvironmentKey, service: &Service, volume: &str) -> bool {
         let mut mounted = service.volumes();
         mounted.any(|(name, _)| self.current_name(key, SourceKind::Volume, name) == volume)
+    }
+
+    /// Returns the jobs that are on a node and mount `volume`.
+    pub(crate) fn jobs_mounting<'a>(
+        &'a self,
+        key: &'a EnvironmentKey,
+        volume: &'a str,
+    ) -> impl Iterator<Item = &'a Job> {
+        self.jobs.active_in(key).filter(move |job| {
+            let manifest = job.node.and_then(|_| job.manifest(self));
+            let service = manifest
+                .as_ref()
+                .and_then(|manifest| manifest.services.get(&job.spec.service));
+            service.is_some_and(|service| self.mounts_volume(key, service, volume))
+        })
     }
 }

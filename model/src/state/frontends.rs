@@ -24,6 +24,27 @@ impl State {
             .filter_map(|id| self.frontends.get(id))
     }
 
+    /// Returns the frontends of all releases that are loaded in an environment, in any state.
+    pub(crate) fn frontends_in_environment<'a>(
+        &'a self,
+        key: &'a EnvironmentKey,
+    ) -> impl Iterator<Item = &'a Frontend> {
+        self.loaded_in(key)
+            .flat_map(|(key, _)| self.frontends_of(key))
+    }
+
+    /// Describes a frontend, as in `web-7 on node-2 is unhealthy: ...`.
+    pub(crate) fn describe_frontend(&self, frontend: &Frontend) -> String {
+        let node = self.nodes.get(&frontend.node);
+        let node = node.map_or("a removed node", |node| &node.name);
+        let (name, observed) = (frontend.name(), &frontend.observed);
+        let text = format!("{name} on {node} is {}", observed.phase);
+        match observed.reason.to_string().as_str() {
+            "" => text,
+            reason => format!("{text}: {reason}"),
+        }
+    }
+
     /// Returns the number of frontends of a loaded release, in any state.
     #[must_use]
     pub fn frontend_count(&self, loaded: &LoadedKey) -> u32 {
@@ -104,11 +125,15 @@ impl State {
             && wanted.next().is_none()
     }
 
+    /// Whether a service runs one frontend on each node.
+    pub(crate) fn is_agent(&self, loaded: &LoadedKey, service: &ServiceName) -> bool {
+        self.spec(loaded, service).is_some_and(|spec| spec.agent)
+    }
+
     /// Whether each slot of a service is limited to one frontend at a time.
     #[must_use]
     pub fn is_singleton(&self, loaded: &LoadedKey, service: &ServiceName) -> bool {
-        let loaded = self.loaded.get(loaded);
-        let service = loaded.and_then(|loaded| loaded.manifest.services.get(service));
+        let service = self.spec(loaded, service);
         service.is_some_and(|service| service.singleton)
     }
 

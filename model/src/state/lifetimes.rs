@@ -65,10 +65,7 @@ impl State {
 
     /// Returns how many frontends of a service count towards the end of a rollout.
     pub(crate) fn ready_count(&self, key: &LoadedKey, service: &ServiceName) -> u32 {
-        let spec = self
-            .loaded
-            .get(key)
-            .and_then(|it| it.manifest.services.get(service));
+        let spec = self.spec(key, service);
         let healthy = self.group(key, service).map_or(0, super::Group::healthy);
         match spec {
             Some(it) if it.runtime.lifetime.completion == Completion::Required => 0,

@@ -146,8 +146,8 @@ impl Resource {
     fn force_command(&self) -> String {
         let (name, key) = (&self.key.name, &self.key.environment);
         format!(
-            "`fleet resources switchover {name} --force -e {} -a {}`",
-            key.name, key.app
+            "`fleet resources switchover {name} --force {}`",
+            key.flags()
         )
     }
 

@@ -13,16 +13,8 @@ use crate::{
 impl State {
     /// Whether a job that is on a node mounts the volume.
     pub(crate) fn has_jobs_on(&self, volume: &Volume) -> bool {
-        let jobs = self.jobs.active_in(&volume.environment);
-        let mut placed = jobs.filter(|job| job.node.is_some() && volume.kind.is_of_services());
-        placed.any(|job| {
-            job.manifest(self).is_some_and(|manifest| {
-                let service = manifest.services.get(&job.spec.service);
-                service.is_some_and(|service| {
-                    self.mounts_volume(&volume.environment, service, &volume.name)
-                })
-            })
-        })
+        let mut jobs = self.jobs_mounting(&volume.environment, &volume.name);
+        volume.kind.is_of_services() && jobs.next().is_some()
     }
 
     /// Requests a size for a volume, or with `None` no longer does. An enforced size never shrinks.

@@ -165,6 +165,19 @@ impl IssuedCertificate {
 }
 
 impl Certificate {
+    /// Returns a certificate that is not issued yet.
+    pub(crate) fn new(name: Arc<str>, now: Time, route_version: u64) -> Self {
+        Self {
+            name,
+            created: now,
+            uploaded: now,
+            route_version,
+            issued: None,
+            last_warning_days: None,
+            managed: None,
+        }
+    }
+
     /// Returns the warning that is due at `now`: the smallest of [`WARNING_DAYS`] that is reached,
     /// unless it was already recorded.
     #[must_use]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use derive_more::Display;
 use fleet_wire::Wire;
 
-use crate::{ids::ServiceName, manifest::check};
+use crate::{ids::ServiceName, manifest::check, written::is_within};
 
 pub const MAX_DOMAINS: usize = 500;
 const MAX_PATH_BYTES: usize = 255;
@@ -117,11 +117,7 @@ impl Pattern {
             .map_or(self.host == other.host, |suffix| {
                 other.host.ends_with(suffix)
             });
-        has_host
-            && other
-                .path
-                .strip_prefix(&self.path)
-                .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        has_host && is_within(&other.path, &self.path)
     }
 }
 

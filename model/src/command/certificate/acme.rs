@@ -86,31 +86,19 @@ fn manage(state: &mut State, new: NewManaged, actor: &Arc<str>) -> Result<Detail
         domains: new.domains.clone(),
         method: new.method,
         dns: new.dns.clone(),
-        automatic: false,
-        failures: 0,
-        failed_hosts: BTreeSet::new(),
-        problem: String::new(),
-        not_before: Time::default(),
-        order: None,
         renewal_window: before
             .as_ref()
             .and_then(|before| before.managed.as_ref()?.renewal_window),
+        ..AcmeState::default()
     };
     account::upsert(state, &new)?;
     replace_keys(state, &new)?;
     let had_challenges = before.as_ref().is_some_and(has_challenges);
-    let certificate = Certificate {
-        managed: Some(Arc::new(managed)),
-        ..before.unwrap_or_else(|| Certificate {
-            name: new.name.clone(),
-            created: state.now,
-            uploaded: state.now,
-            route_version: certificate::bump_route_version(state),
-            issued: None,
-            last_warning_days: None,
-            managed: None,
-        })
-    };
+    let mut certificate = before.unwrap_or_else(|| {
+        let route_version = certificate::bump_route_version(state);
+        Certificate::new(new.name.clone(), state.now, route_version)
+    });
+    certificate.managed = Some(Arc::new(managed));
     state.certificates.insert(new.name.clone(), certificate);
     if had_challenges {
         certificate::bump_route_version(state);

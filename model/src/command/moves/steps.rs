@@ -8,7 +8,7 @@ use fleet_wire::Wire;
 use crate::{
     State,
     cluster::event,
-    command::{Action, Step, frontend, job, resource},
+    command::{frontend, job, resource},
     data::kept::{Doubt, Reason},
     data::mirror,
     data::moves::{Item, Move, PAUSE_DEADLINE, Phase, Space},
@@ -16,7 +16,6 @@ use crate::{
     ids::{NodeId, VolumeId},
     maps::update,
     placement::{moves::VolumeGroup, volumes::ties_to_node},
-    process::frontend::Desired,
     rules::moves,
     time::Millis,
 };
@@ -184,12 +183,8 @@ fn now_tied_to(volume: &Volume) -> String {
 
 fn stop_users(state: &mut State, it: &Move) {
     let why = format!("{it} is moved to node {}", it.to.name);
-    let running = it.restarted_frontends(state);
-    let running = running.filter(|frontend| frontend.desired < Desired::Stop);
-    let steps = running.map(|frontend| Step::new(frontend, Action::Stop { why: why.clone() }));
-    let steps = steps.collect();
-    // This is rejected only if there are no steps.
-    let _ = frontend::step(state, steps);
+    let ids = Vec::from_iter(it.restarted_frontends(state).map(|frontend| frontend.id));
+    frontend::stop_all(state, ids, &why);
     if let Some(key) = it.resource_key() {
         return resource::stop(state, &key, &format!("it is moved to node {}", it.to.name));
     }

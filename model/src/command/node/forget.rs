@@ -10,7 +10,7 @@ use crate::{
         node::{Node, Role},
         trust::MAX_REMOVED_WITH_KEYS,
     },
-    ids::{EnvironmentKey, NodeId},
+    ids::NodeId,
     maps::update,
     state::replay::Old,
 };
@@ -19,42 +19,26 @@ use crate::{
 pub(in crate::command) fn forget(state: &mut State, nodes: &BTreeSet<NodeId>) {
     crate::command::moves::forget_nodes(state, nodes);
     crate::command::protection::mirrors::forget_nodes(state, nodes);
-    let frontends: Vec<_> = state
-        .frontends
-        .values()
-        .filter(|frontend| nodes.contains(&frontend.node))
-        .map(|frontend| (frontend.id, frontend.loaded.environment.clone()))
-        .collect();
-    let affected_environments: BTreeSet<EnvironmentKey> = frontends
-        .iter()
-        .map(|(_, environment)| environment.clone())
-        .collect();
-    for (id, _) in frontends {
-        state.remove_frontend(id);
+    let mut affected_environments = BTreeSet::new();
+    for frontend in state.frontends.clone().values() {
+        if nodes.contains(&frontend.node) {
+            state.remove_frontend(frontend.id);
+            affected_environments.insert(frontend.loaded.environment.clone());
+        }
     }
     for environment in &affected_environments {
         state.reroute(environment);
     }
     // The `replicas` of a blob are the nodes that store a copy of it.
-    let index = state.index;
-    let affected: Vec<_> = state
-        .builds
-        .values()
-        .filter(|build| {
-            build
-                .blobs()
-                .any(|(.., replicas)| replicas.iter().any(|id| nodes.contains(id)))
-        })
-        .map(|build| build.id.clone())
-        .collect();
-    for id in affected {
-        if let Some(build) = state.builds.get_mut(&id) {
+    update(&mut state.builds, |build| {
+        let is_affected = |replicas: &OrdSet<NodeId>| replicas.iter().any(|id| nodes.contains(id));
+        if build.blobs().any(|(.., replicas)| is_affected(replicas)) {
             for (_, replicas) in build.replicas_mut() {
                 *replicas = without(replicas, nodes);
             }
-            build.revision = index;
+            build.revision = state.index;
         }
-    }
+    });
     crate::command::volume::forget_nodes(state, nodes);
     crate::command::kept::forget_nodes(state, nodes);
     update(&mut state.snapshots, |snapshot| {

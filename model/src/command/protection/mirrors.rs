@@ -268,7 +268,7 @@ fn take_over(state: &mut State, it: &Mirror, until: Time) {
         let event = event::volume::failed_over(from, to, until.0, message);
         state.record_system(&source.environment, &source.name, event);
         match owner {
-            Some(key) => resource::take_over(state, &key, item.copy),
+            Some(key) => resource::replace_volume(state, &key, item.copy, Reason::FailedOver),
             None => volume::adopt(state, item.copy, source.kind, Reason::FailedOver),
         }
         if let Some(kept) = state.kept_volumes.get_mut(&item.source) {

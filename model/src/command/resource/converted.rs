@@ -2,13 +2,12 @@
 
 use crate::{
     State,
-    command::frontend::{self, Action, Step},
+    command::frontend,
     data::{
         resource::{ResourceKey, conversion::Conversion},
         restore::{Input, Stage},
     },
     ids::{EnvironmentKey, FrontendId},
-    process::frontend::Desired,
 };
 
 /// A conversion stops the writes only when the new server runs, in the temporary resource `target`.
@@ -37,20 +36,10 @@ pub(in crate::command) fn stop_service(
     conversion: &Conversion,
     why: &str,
 ) {
-    let steps = (state.loaded_in(key))
-        .flat_map(|(key, _)| state.frontends_of(key))
-        .filter(|it| conversion.is_of(&it.service) && it.desired < Desired::Stop)
-        .map(|it| {
-            Step::new(
-                it,
-                Action::Stop {
-                    why: why.to_owned(),
-                },
-            )
-        })
-        .collect();
-    // This is rejected only if there are no steps.
-    let _ = frontend::step(state, steps);
+    let all = (state.loaded_in(key)).flat_map(|(key, _)| state.frontends_of(key));
+    let servers = all.filter(|frontend| conversion.is_of(&frontend.service));
+    let ids = servers.map(|frontend| frontend.id).collect();
+    frontend::stop_all(state, ids, why);
 }
 
 /// Turns services off or on again, after a resource was added or removed.

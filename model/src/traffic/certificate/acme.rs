@@ -69,7 +69,7 @@ const PLACING_ATTEMPTS: u32 = 5;
 const MAX_STEP_BACKOFF: Millis = Millis::seconds(60);
 
 /// An ACME account, identified by the URL of its directory.
-#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Account {
     #[wire(1)]
     pub directory: Arc<str>,
@@ -93,7 +93,7 @@ pub struct Account {
 }
 
 /// The ACME settings and progress of a certificate.
-#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct AcmeState {
     /// The directory URL of its account.
     #[wire(1)]

@@ -4,9 +4,10 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{NewManaged, has_challenges, managed};
 use crate::{
-    State, Time,
+    State,
     command::{Code, Detail, Rejection, certificate},
-    traffic::certificate::acme::{Account, MAX_ACCOUNTS},
+    maps::retain,
+    traffic::certificate::acme::MAX_ACCOUNTS,
 };
 
 /// Creates or updates the account for the directory of `new`, a certificate that is to be ordered
@@ -23,16 +24,8 @@ pub(super) fn upsert(state: &mut State, new: &NewManaged) -> Result<(), Rejectio
         )
         .hint("use one of those: fleet cert list"));
     }
-    let new_account = Account {
-        directory: new.directory.clone(),
-        email: String::new(),
-        roots: Vec::new(),
-        sealed_credentials: None,
-        revision: 0,
-        window_start: Time::default(),
-        orders_in_window: 0,
-    };
-    let mut account = before.unwrap_or(new_account);
+    let mut account = before.unwrap_or_default();
+    account.directory = new.directory.clone();
     let email = new.email.clone().filter(|email| *email != account.email);
     let email_changed = email.is_some();
     account.email = email.unwrap_or(account.email);
@@ -53,13 +46,7 @@ fn remove_unused(state: &mut State) {
         .acme_certificates()
         .map(|(_, managed)| managed.directory.clone())
         .collect();
-    let unused = state
-        .acme_accounts
-        .keys()
-        .filter(|known| !used.contains(*known));
-    for directory in unused.cloned().collect::<Vec<_>>() {
-        state.acme_accounts.remove(&directory);
-    }
+    retain(&mut state.acme_accounts, |known, _| used.contains(known));
 }
 
 /// Discards the registration of an account, and its orders in progress, which a new account cannot

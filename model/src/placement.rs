@@ -295,8 +295,7 @@ fn is_about_capacity(why: &str) -> bool {
 /// Whether nothing would do the work of a new frontend if it waited: its service has no frontend
 /// that stays, or is an agent.
 pub(crate) fn is_indispensable(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
-    state.spec(key, service).is_some_and(|it| it.agent)
-        || staying(state, key, service).next().is_none()
+    state.is_agent(key, service) || staying(state, key, service).next().is_none()
 }
 
 /// Returns the frontends of a service that should run, on nodes that are not drained.

@@ -266,9 +266,7 @@ fn add_maintenance_hosts(state: &State, environment: &Environment, routes: &mut 
         return;
     };
     let last_manifest = || {
-        let all = state.releases_of(&environment.key);
-        let former = all.filter(|r| r.deactivated.is_some());
-        let release = former.max_by_key(|release| release.deactivated)?;
+        let release = state.last_deactivated(&environment.key)?;
         let build = state.builds.get(release.build.as_ref()?)?;
         build.manifest.interpolate(&release.variables).ok()
     };
@@ -351,13 +349,7 @@ pub fn public_host(
     service: &Service,
 ) -> String {
     // The health checks of a rehearsal send the host that the app expects.
-    let source = environment.rehearsed().and_then(|name| {
-        state.environments.get(&EnvironmentKey {
-            name: name.clone(),
-            ..environment.key.clone()
-        })
-    });
-    let environment = source.unwrap_or(environment);
+    let environment = state.rehearsed_by(environment).unwrap_or(environment);
     let added = environment
         .domains
         .iter()

@@ -25,7 +25,7 @@ use crate::{
     data::cloning::{ClonePhase, Cloning},
     data::resource::Password,
     data::snapshot,
-    ids::{EnvironmentKey, EnvironmentName, ReleaseId, ServiceName},
+    ids::{EnvironmentKey, EnvironmentName, LoadedKey, ReleaseId, ServiceName},
     manifest::{Service, Variables},
     port::TransportPort,
     time::Millis,
@@ -96,6 +96,13 @@ pub struct Environment {
 }
 
 impl Environment {
+    pub(crate) fn active_key(&self) -> Option<LoadedKey> {
+        Some(LoadedKey {
+            environment: self.key.clone(),
+            release: self.active.clone()?,
+        })
+    }
+
     /// Returns the environment of which this is a rehearsal.
     #[must_use]
     pub fn rehearsed(&self) -> Option<&EnvironmentName> {

@@ -19,7 +19,7 @@ use crate::{
     cluster::drill,
     data::resource::{Definition, Password},
     data::volume,
-    ids::{EnvironmentKey, NodeId, RestoreId, VolumeId},
+    ids::{EnvironmentKey, NodeId, ResourceName, RestoreId, VolumeId},
     time::Millis,
 };
 
@@ -392,6 +392,10 @@ impl Transfer {
 }
 
 impl SourceName {
+    pub(crate) fn resource(name: &ResourceName) -> Self {
+        Self::new(SourceKind::Resource, name.as_str())
+    }
+
     #[must_use]
     pub fn new(kind: SourceKind, name: &str) -> Self {
         let name = name.to_owned();

@@ -37,7 +37,7 @@ impl State {
         match loaded.status {
             LoadedStatus::Loading | LoadedStatus::Running => 0,
             _ if !self.is_production(&key.environment) => 0,
-            _ if self.spec(key, service).is_some_and(|it| it.agent) => u32::MAX,
+            _ if self.is_agent(key, service) => u32::MAX,
             _ => loaded.bounds(service, &environment.settings).min.max(1),
         }
     }

@@ -37,16 +37,14 @@ impl Observations {
         sample: impl FnOnce() -> Sample,
     ) {
         let (key, release) = (&frontend.loaded.environment, &frontend.loaded.release);
-        let rollout = state.rollouts.get(key);
+        let rollout = state.promotion_of(&frontend.loaded);
         let Some((rollout, canary)) = rollout.zip(rollout.and_then(Rollout::running_canary)) else {
             return;
         };
         let mut sides = [rollout.incoming_key(), rollout.outgoing_key()]
             .into_iter()
             .flatten();
-        if rollout.is_promoting(release)
-            && sides.all(|it| state.group(&it, &frontend.service).is_some())
-        {
+        if sides.all(|it| state.group(&it, &frontend.service).is_some()) {
             let empty = CanaryCounts {
                 step: (rollout.id, canary.percent),
                 sum: Comparison::default(),

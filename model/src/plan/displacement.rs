@@ -117,12 +117,7 @@ fn eviction<'a>(state: &'a State, claim: &Claim<'_>, node: &Node) -> Option<Evic
         }
         let count =
             |it: &Frontend| placement::staying(&after, &it.loaded, &it.service).count() as u32;
-        let is_last = |it: &Frontend| {
-            count(it) <= 1
-                || state
-                    .spec(&it.loaded, &it.service)
-                    .is_some_and(|it| it.agent)
-        };
+        let is_last = |it: &Frontend| count(it) <= 1 || state.is_agent(&it.loaded, &it.service);
         let frees_requests = |it: &Frontend| {
             !is_admitted && capacity::request(state, &it.loaded, &it.service) != Compute::default()
         };

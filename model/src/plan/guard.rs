@@ -56,8 +56,7 @@ impl Observations {
         now: Time,
     ) -> bool {
         let key = &frontend.loaded;
-        let rollout = state.rollouts.get(&key.environment);
-        let rollout = rollout.filter(|it| it.is_promoting(&key.release));
+        let rollout = state.promotion_of(key);
         if counts.all == 0 || rollout.is_some_and(|it| causes_outage(state, it, now)) {
             return false;
         }

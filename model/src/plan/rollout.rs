@@ -40,10 +40,8 @@ pub(super) fn plan(
         };
         // The end of a rollback restores the counts, so the planned withdrawals are outdated.
         if step == Some(Advance::Reverted) {
-            for (key, _) in state.loaded_in(&rollout.environment) {
-                for frontend in state.frontends_of(key) {
-                    draft.steps.remove(&frontend.id);
-                }
+            for frontend in state.frontends_in_environment(&rollout.environment) {
+                draft.steps.remove(&frontend.id);
             }
         }
         if let Some(step) = step {

@@ -5,7 +5,7 @@ use super::{Draft, Observations};
 use crate::{
     State, Time,
     cluster::{
-        node::{Lease, Node, Role, Vote},
+        node::{Lease, Node, Role},
         shutdown::Phase,
     },
     command::{Command, NodeChange},
@@ -37,7 +37,7 @@ pub fn are_recorded(state: &State) -> bool {
 pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft) {
     let is_announced = |it: &Node| it.shutdown.is_some_and(|it| it.phase == Phase::Announced);
     let was_interrupted =
-        voters(state).any(is_announced) && !has_quorum(state, |it| !is_announced(it));
+        state.possible_voters().any(is_announced) && !has_quorum(state, |it| !is_announced(it));
     let mut changes = Vec::new();
     for node in state.nodes_with(Role::Worker) {
         let is_connected = observations.has_recent_heartbeat(node.id, draft.now);
@@ -76,25 +76,18 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
     );
 }
 
-fn voters(state: &State) -> impl Iterator<Item = &Node> {
-    state
-        .nodes_with(Role::Control)
-        .filter(|it| it.vote != Vote::Never)
-}
-
 /// Whether the control nodes that are not lost, and for which `stays` holds, are a majority.
 fn has_quorum(state: &State, stays: impl Fn(&Node) -> bool) -> bool {
-    2 * voters(state)
-        .filter(|it| it.lease != Lease::Lost && stays(it))
-        .count()
-        > voters(state).count()
+    let voters = state.possible_voters();
+    let staying = voters.filter(|node| node.lease != Lease::Lost && stays(node));
+    2 * staying.count() > state.possible_voters().count()
 }
 
 /// Returns a node that is still stopping its frontends, and needs the vote of `id` until then.
 /// Without a quorum, its lease would end and cut their grace periods short.
 #[must_use]
 pub fn needs_vote_of(state: &State, id: NodeId) -> Option<&Node> {
-    voters(state).find(|it| it.id == id)?;
+    state.possible_voters().find(|it| it.id == id)?;
     let mut stopping = state
         .nodes
         .values()

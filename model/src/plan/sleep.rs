@@ -239,9 +239,7 @@ fn has_busy_service(
 
 /// A start can take longer than the idle time, and the requests that waited are reported later.
 fn is_starting(state: &State, environment: &Environment, now: Time) -> bool {
-    let mut frontends = state
-        .loaded_in(&environment.key)
-        .flat_map(|(key, _)| state.frontends_of(key));
+    let mut frontends = state.frontends_in_environment(&environment.key);
     frontends.any(|it| {
         it.healthy() && now.since(it.observed.since) < crate::cluster::node::SUSPECT_AFTER
     })

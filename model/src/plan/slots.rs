@@ -50,10 +50,7 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
             draft.wait(key, loaded.since, Reason::Paused);
             continue;
         }
-        let rollout = state
-            .rollouts
-            .get(&key.environment)
-            .filter(|rollout| rollout.is_promoting(&key.release));
+        let rollout = state.promotion_of(key);
         // A canary can last long, and the old release must replace lost frontends meanwhile.
         let shrinking = rollout
             .filter(|it| it.running_canary().is_none())
@@ -248,9 +245,8 @@ impl Reconciler<'_> {
             return 0;
         };
         let can_place = LazyCell::new(|| {
-            let rollout = self.state.rollouts.get(&self.key.environment);
+            let rollout = self.state.promotion_of(self.key);
             rollout
-                .filter(|rollout| rollout.is_promoting(&self.key.release))
                 .filter(|rollout| !rolling::is_ending(self.state, rollout, now))
                 .is_none_or(|rollout| rolling::capacity(self.state, rollout, service) > 0)
                 && Placer::of(self.state, now).place(self.key, service).is_ok()

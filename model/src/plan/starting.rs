@@ -46,18 +46,5 @@ fn slowest(state: &State, key: &LoadedKey, service: &ServiceName) -> Option<Stri
         .not_healthy()
         .filter_map(|id| state.frontends.get(&id))
         .find(|f| f.holds_slot())?;
-    let node = state
-        .nodes
-        .get(&frontend.node)
-        .map_or("?", |node| &node.name);
-    let mut what = format!(
-        "{} on {node} is {}",
-        frontend.name(),
-        frontend.observed.phase
-    );
-    if !frontend.observed.reason.is_empty() {
-        what.push_str(": ");
-        what.push_str(&frontend.observed.reason.to_string());
-    }
-    Some(what)
+    Some(state.describe_frontend(frontend))
 }

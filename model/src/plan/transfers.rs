@@ -321,9 +321,7 @@ fn sealed_service(
         return Err(Blocked::Failed(conflict));
     }
     volume_endpoint(state, conversion.volume, &what)?;
-    let mut frontends = state
-        .loaded_in(key)
-        .flat_map(|(key, _)| state.frontends_of(key));
+    let mut frontends = state.frontends_in_environment(key);
     if let Some(sealed) = frontends.find(|it| it.healthy() && state.sealing(it).is_some()) {
         return Ok(Direction::Convert { from: sealed.id });
     }

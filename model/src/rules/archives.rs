@@ -9,7 +9,7 @@ use crate::{
             archive::{Archive, END_OBJECT, MAX_DAYS, Moment, Replay},
         },
         restore::{Input, Item},
-        snapshot::{Filter, SourceKind, SourceName},
+        snapshot::{Filter, SourceName},
     },
     ids::{EnvironmentKey, FrontendId},
     rejection::Code,
@@ -120,7 +120,7 @@ pub fn items(
 ) -> Result<Vec<Item>, Rejection> {
     let mut items = Vec::new();
     for resource in state.visible_resources(key) {
-        let source = SourceName::new(SourceKind::Resource, resource.key.name.as_str());
+        let source = SourceName::resource(&resource.key.name);
         if resource.definition.can_archive() && filter.matches(&source) {
             let replay = replay(state, resource, moment)?;
             let item = Item::new(Input::Archive(Box::new(replay)), source);

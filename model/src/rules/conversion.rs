@@ -8,6 +8,7 @@ use super::{reference, timers::active_release};
 use crate::{
     Detail, Rejection, State,
     app::environment::Loaded,
+    build::image::BuildImage,
     build::{Build, image::Image},
     cluster::node::Role,
     data::{
@@ -114,10 +115,7 @@ pub(crate) fn counterpart(
             let former = it.definition.former_service.as_ref();
             former.is_some_and(|it| it.volume == source.name)
         })?;
-        return Some(SourceName::new(
-            SourceKind::Resource,
-            resource.key.name.as_str(),
-        ));
+        return Some(SourceName::resource(&resource.key.name));
     };
     let former = stored.former_service.as_ref()?;
     let mut services = state
@@ -191,12 +189,8 @@ impl<'a> Server<'a> {
             memory: memory.map(|it| (it >> 20).to_string()).unwrap_or_default(),
             ..ResourceSpec::default()
         };
-        let image = self
-            .build
-            .images
-            .iter()
-            .find(|it| it.services.contains(self.name));
-        let definition = Definition::with_image(self.build, resource, &spec, image)?;
+
+        let definition = Definition::with_image(self.build, resource, &spec, self.entry())?;
         let definition = definition.ok_or_else(|| Rejection::stale("the image"))?;
         Ok((spec, definition.examined(state)))
     }
@@ -212,13 +206,13 @@ impl<'a> Server<'a> {
             .filter(|it| !it.is_empty())
     }
 
+    fn entry(&self) -> Option<&BuildImage> {
+        let mut images = self.build.images.iter();
+        images.find(|entry| entry.services.contains(self.name))
+    }
+
     fn reference(&self) -> Result<String, Rejection> {
-        let entry = self
-            .build
-            .images
-            .iter()
-            .find(|it| it.services.contains(self.name));
-        let reference = entry.map(|it| it.source.to_string());
+        let reference = self.entry().map(|it| it.source.to_string());
         match reference.filter(|it| self.build.pulled_image(it).is_some()) {
             Some(it) if it.contains("timescale") || it.contains("citus") => Err(self.refuse(
                 "a plain dump does not restore its extension",

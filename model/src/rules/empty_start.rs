@@ -70,11 +70,7 @@ fn predecessors<'a>(state: &'a State, key: &'a EnvironmentKey) -> Vec<Declaratio
         let id = state.environments.get(key)?.active.as_ref()?;
         state.releases.get(id)
     };
-    let last_active = || {
-        let own = state.releases_of(key);
-        let own = own.filter(|release| release.deactivated.is_some());
-        own.max_by_key(|release| release.deactivated)
-    };
+
     let declarations = |release: &'a Release| {
         let manifest = &state.builds.get(release.build.as_ref()?)?.manifest;
         let variables = &release.variables;
@@ -83,7 +79,7 @@ fn predecessors<'a>(state: &'a State, key: &'a EnvironmentKey) -> Vec<Declaratio
             variables,
         })
     };
-    let releases: Vec<&Release> = match active(key).or_else(last_active) {
+    let releases: Vec<&Release> = match active(key).or_else(|| state.last_deactivated(key)) {
         Some(release) => vec![release],
         None => {
             let others = state.environments_of(&key.app);

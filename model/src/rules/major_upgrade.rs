@@ -5,7 +5,7 @@ use crate::{
     build::{Build, BuildStatus},
     data::resource::{Definition, ResourceKey},
     data::restore::{Input, Item, Upgrade},
-    data::snapshot::{SourceKind, SourceName},
+    data::snapshot::SourceName,
     rejection::Code,
     rules::conversion::Server,
 };
@@ -72,10 +72,7 @@ pub fn item(state: &State, key: &ResourceKey) -> Result<Item, Rejection> {
         definition: new,
         volume,
     }));
-    Ok(Item::new(
-        input,
-        SourceName::new(SourceKind::Resource, name.as_str()),
-    ))
+    Ok(Item::new(input, SourceName::resource(name)))
 }
 
 fn newest_build<'a>(state: &'a State, key: &ResourceKey) -> Option<&'a Build> {

@@ -12,7 +12,7 @@ use crate::{
             archive::{Moment, Replay},
         },
         restore::{Input, Item},
-        snapshot::{Snapshot, SourceKind, SourceName},
+        snapshot::{Snapshot, SourceName},
     },
     ids::{EnvironmentKey, SnapshotId},
     process::replication::Mode,
@@ -185,10 +185,7 @@ impl Resource {
         let (name, key) = (&self.key.name, &self.key.environment);
         let target = format!("-e {} -a {}", key.name, key.app);
         let is_over = self.expected_back(state).is_none_or(|until| until <= now);
-        let source = SourceName {
-            kind: SourceKind::Resource,
-            name: name.to_string(),
-        };
+        let source = SourceName::resource(name);
         if state.has_found_copy(key, &source) {
             return Some("data with its name was found: see `fleet kept`".to_owned());
         }

@@ -7,7 +7,6 @@ use crate::{
     cluster::node::Lease,
     data::resource::{self, Resource},
     ids::{EnvironmentKey, FrontendId, NodeId},
-    manifest::Service,
     process::frontend::{Desired, Frontend, Phase},
     process::job::Job,
     rejection::Code,
@@ -210,7 +209,8 @@ pub fn forward<'a>(
     port: u16,
 ) -> Result<Forward<'a>, Rejection> {
     let declares_port = |frontend: &Frontend| {
-        let declared = service_of(state, frontend).and_then(|service| service.port.as_ref());
+        let service = state.spec(&frontend.loaded, &frontend.service);
+        let declared = service.and_then(|service| service.port.as_ref());
         declared.is_some_and(|declared| declared.number == port)
     };
     let (source_name, host) = match services(state, key).contains(host)
@@ -259,11 +259,11 @@ fn select<'a>(
     matches_request: impl Fn(&Frontend) -> bool,
 ) -> Option<Process<'a>> {
     let active = state.environments.get(key)?.active.as_ref();
-    let rollout = state.rollouts.get(key);
+
     // If a release is active, frontends of releases that are only loaded are not selected.
     let serving = state.loaded_in(key).filter(|(loaded, _)| {
         active.is_none_or(|active| *active == loaded.release)
-            || rollout.is_some_and(|rollout| rollout.is_promoting(&loaded.release))
+            || state.promotion_of(loaded).is_some()
     });
     let frontends = serving.flat_map(|(loaded, _)| state.frontends_of(loaded));
     let running = frontends.filter(|frontend| is_running(frontend) && matches_request(frontend));
@@ -291,9 +291,4 @@ fn services<'a>(state: &'a State, key: &'a EnvironmentKey) -> BTreeSet<&'a str> 
         .loaded_in(key)
         .flat_map(|(_, loaded)| loaded.manifest.services.keys());
     names.map(|name| name.as_str()).collect()
-}
-
-fn service_of<'a>(state: &'a State, frontend: &Frontend) -> Option<&'a Service> {
-    let loaded = state.loaded.get(&frontend.loaded)?;
-    loaded.manifest.services.get(&frontend.service)
 }

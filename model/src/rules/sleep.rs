@@ -146,9 +146,7 @@ pub(crate) fn end_of_wake_up(state: &State, environment: &Environment) -> Option
     let woken_at = sleep.woken_at?;
     let ready_at = |name: &ServiceName| {
         let mut releases = state.loaded_in(&environment.key);
-        let frontends = state
-            .loaded_in(&environment.key)
-            .flat_map(|(key, _)| state.frontends_of(key));
+        let frontends = state.frontends_in_environment(&environment.key);
         let servers = frontends
             .filter(|it| it.service == *name && it.healthy())
             .filter(|it| state.accepts_connections(&it.loaded, name) != Some(false));

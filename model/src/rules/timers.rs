@@ -3,7 +3,7 @@
 use crate::{
     Rejection, State, Time,
     app::{environment::Loaded, timer::TimerState},
-    ids::{EnvironmentKey, LoadedKey, TimerName},
+    ids::{EnvironmentKey, TimerName},
     manifest::Timer,
     process::job::Job,
     rejection::Code,
@@ -28,10 +28,9 @@ impl ActiveTimer<'_> {
 }
 
 pub(crate) fn active_release<'a>(state: &'a State, key: &EnvironmentKey) -> Option<&'a Loaded> {
-    state.loaded.get(&LoadedKey {
-        environment: key.clone(),
-        release: state.environments.get(key)?.active.clone()?,
-    })
+    state
+        .loaded
+        .get(&state.environments.get(key)?.active_key()?)
 }
 
 /// The timers that run in an environment, sorted by name.

@@ -15,10 +15,7 @@ pub fn external_metrics(
     state: &State,
 ) -> impl Iterator<Item = ((LoadedKey, ServiceName), &ExternalMetric)> {
     let active = state.environments.values().filter_map(|environment| {
-        let (key, loaded) = state.loaded.get_key_value(&LoadedKey {
-            environment: environment.key.clone(),
-            release: environment.active.clone()?,
-        })?;
+        let (key, loaded) = state.loaded.get_key_value(&environment.active_key()?)?;
         Some((key, loaded, &environment.settings))
     });
     active.flat_map(|(key, loaded, settings)| {

@@ -6,10 +6,18 @@ use crate::{
     app::environment::Fallback,
     app::release::{Release, Status},
     ids::ServiceName,
-    ids::{LoadedKey, ReleaseId},
+    ids::{EnvironmentKey, LoadedKey, ReleaseId},
 };
 
 impl State {
+    /// Returns the release of an environment that was deactivated last.
+    pub(crate) fn last_deactivated(&self, key: &EnvironmentKey) -> Option<&Release> {
+        let former = self
+            .releases_of(key)
+            .filter(|release| release.deactivated.is_some());
+        former.max_by_key(|release| release.deactivated)
+    }
+
     #[must_use]
     pub fn release_status(&self, release: &Release) -> Status {
         let Some(environment) = self.environments.get(&release.environment) else {
@@ -46,11 +54,7 @@ impl State {
     #[must_use]
     pub fn release_name(&self, id: &ReleaseId) -> Option<&str> {
         let release = self.releases.get(id)?;
-        let key = LoadedKey {
-            environment: release.environment.clone(),
-            release: id.clone(),
-        };
-        match self.loaded.get(&key) {
+        match self.loaded.get(&release.loaded_key()) {
             Some(loaded) => Some(&loaded.name),
             None => Some(&self.builds.get(release.build.as_ref()?)?.name),
         }

@@ -17,11 +17,22 @@ impl State {
         rollout.filter(|rollout| rollout.phase.shares_traffic() && rollout.outgoing.is_some())
     }
 
+    /// Returns the promotion in progress of which this is the incoming or the outgoing release.
+    pub(crate) fn promotion_of(&self, key: &LoadedKey) -> Option<&Rollout> {
+        let rollout = self.rollouts.get(&key.environment);
+        rollout.filter(|rollout| rollout.is_promoting(&key.release))
+    }
+
+    /// Returns the rollout of an environment, unless it has ended.
+    pub(crate) fn running_rollout(&self, key: &EnvironmentKey) -> Option<&Rollout> {
+        let rollout = self.rollouts.get(key);
+        rollout.filter(|rollout| !rollout.phase.has_ended())
+    }
+
     /// Whether a rollout is in progress in an environment.
     #[must_use]
     pub fn is_rolling(&self, environment: &EnvironmentKey) -> bool {
-        let rollout = self.rollouts.get(environment);
-        rollout.is_some_and(|rollout| !rollout.phase.has_ended())
+        self.running_rollout(environment).is_some()
     }
 
     /// Returns the last known HTTP status of a service's home page.

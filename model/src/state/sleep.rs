@@ -1,8 +1,16 @@
 //! Which environments and resources sleep, and which environments are previews.
 
-use crate::{State, app::preview::Preview, ids::EnvironmentKey};
+use crate::{State, app::environment::Environment, app::preview::Preview, ids::EnvironmentKey};
 
 impl State {
+    /// Returns the environment of which this one is a rehearsal.
+    pub(crate) fn rehearsed_by(&self, rehearsal: &Environment) -> Option<&Environment> {
+        self.environments.get(&EnvironmentKey {
+            app: rehearsal.key.app.clone(),
+            name: rehearsal.rehearsed()?.clone(),
+        })
+    }
+
     #[must_use]
     pub fn is_asleep(&self, key: &EnvironmentKey) -> bool {
         self.environments

@@ -4,7 +4,7 @@ use super::{Problem, ProblemKind};
 use crate::{
     State, Time,
     app::environment::Loaded,
-    cluster::node::{Lease, Role, Vote},
+    cluster::node::{Lease, Role},
     data::resource::Resource,
     ids::EnvironmentKey,
     placement::Placer,
@@ -98,12 +98,8 @@ pub(super) fn of_standby(state: &State, resource: &Resource) -> Option<String> {
 
 /// Both a fail-over and the release of the primary are commands, which need a quorum.
 pub(super) fn of_quorum(state: &State) -> Option<String> {
-    let voters = || {
-        state
-            .nodes_with(Role::Control)
-            .filter(|it| it.vote != Vote::Never)
-    };
-    let up = voters()
+    let up = state
+        .possible_voters()
         .filter(|it| it.lease != Lease::Lost && it.unreachable_since.is_none())
         .count();
     (up < 3).then(|| {

@@ -144,9 +144,7 @@ fn release<'a>(
         return Err(Rejection::new(Code::NotReady, message)
             .hint(format!("fleet env describe {} -a {}", key.name, key.app)));
     }
-    let former = state.releases_of(key);
-    let former = former.filter(|it| it.deactivated.is_some());
-    let last = former.max_by_key(|it| it.deactivated).map(|it| &it.id);
+    let last = state.last_deactivated(key).map(|release| &release.id);
     let id = (environment.active.as_ref())
         .or(last)
         .or(environment.newest_release.as_ref());

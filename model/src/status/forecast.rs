@@ -121,7 +121,7 @@ fn run(state: &mut State, observed: &Observations, key: &EnvironmentKey) -> Vec<
         if has_changed || work(state, key) {
             continue;
         }
-        let Some(rollout) = state.rollouts.get(key).filter(|it| !it.phase.has_ended()) else {
+        let Some(rollout) = state.running_rollout(key) else {
             return Vec::new();
         };
         match (&rollout.phase, rollout.running_canary()) {
@@ -193,8 +193,7 @@ fn observe(state: &State, observed: &Observations) -> Observations {
 fn work(state: &mut State, key: &EnvironmentKey) -> bool {
     let mut changes: Vec<(NodeId, FrontendId, Phase)> = Vec::new();
     for it in state
-        .loaded_in(key)
-        .flat_map(|(key, _)| state.frontends_of(key))
+        .frontends_in_environment(key)
         .filter(|it| it.is_live())
     {
         let runs_once = state

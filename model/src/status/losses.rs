@@ -9,7 +9,7 @@ use std::{
 
 use crate::{
     State, Time,
-    cluster::node::{Lease, Node, Role, Vote},
+    cluster::node::{Lease, Node, Role},
     data::{mirror::Phase, resource::Resource, volume::Kind},
     ids::{EnvironmentKey, LoadedKey, NodeId, ServiceName},
     placement::{self, Placer},
@@ -189,11 +189,7 @@ fn loss(before: &State, of: String, lost: &BTreeSet<NodeId>) -> Option<Loss> {
             effects: vec![lasting(None, "everything stops".to_owned())],
         });
     }
-    let voters = || {
-        state
-            .nodes_with(Role::Control)
-            .filter(|it| it.vote != Vote::Never)
-    };
+    let voters = || state.possible_voters();
     let has_quorum = 2 * voters().filter(|it| is_up(it)).count() > voters().count();
     let has_ingress = |state: &State| state.nodes_with(Role::Ingress).any(is_up);
     let mut effects = Vec::from_iter((!has_quorum).then(|| {

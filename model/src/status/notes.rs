@@ -1,7 +1,7 @@
 //! What a successful command has not done, or has done besides. The API adds these texts to its
 //! responses. They name variables, but never their values.
 
-use std::{collections::BTreeSet, fmt::Display};
+use std::{collections::BTreeSet, fmt::Display, sync::Arc};
 
 use crate::{
     State,
@@ -15,6 +15,7 @@ use crate::{
     manifest::Service,
     placement::{self, Effort, Placer},
     rules::previews,
+    rules::timers::active_release,
     text,
 };
 
@@ -102,12 +103,7 @@ pub fn undone_variables(before: &State, to: &ReleaseId) -> Option<String> {
 #[must_use]
 pub fn omitted_variables(before: &State, to: &ReleaseId) -> Option<String> {
     let to = before.releases.get(to)?;
-    let environment = before.environments.get(&to.environment)?;
-    let pending = differing(
-        &live(before, environment)?.variables,
-        &environment.variables,
-    );
-    let names = pending.filter(|name| to.variables.get(*name) != environment.variables.get(*name));
+    let names = pending_without(before, to)?;
     Some(format!(
         "changes of {} stay pending, because release {} does not have them; to apply them \
          afterwards: fleet promote {}",
@@ -115,6 +111,17 @@ pub fn omitted_variables(before: &State, to: &ReleaseId) -> Option<String> {
         to.id,
         to.environment.flags()
     ))
+}
+
+/// Returns the variables with a pending change that `release` does not have.
+fn pending_without<'a>(
+    state: &'a State,
+    release: &'a Release,
+) -> Option<impl Iterator<Item = &'a Arc<str>>> {
+    let environment = state.environments.get(&release.environment)?;
+    let wanted = &environment.variables;
+    let pending = differing(&live(state, environment)?.variables, wanted);
+    Some(pending.filter(|name| release.variables.get(*name) != wanted.get(*name)))
 }
 
 /// For a new release that is based on another than the newest: the pending changes that it drops.
@@ -125,14 +132,7 @@ pub fn dropped_variables(
     created: &Release,
     named: &BTreeSet<&str>,
 ) -> Option<String> {
-    let environment = before.environments.get(&created.environment)?;
-    let pending = differing(
-        &live(before, environment)?.variables,
-        &environment.variables,
-    );
-    let names = pending
-        .filter(|name| !named.contains(&***name))
-        .filter(|name| created.variables.get(*name) != environment.variables.get(*name));
+    let names = pending_without(before, created)?.filter(|name| !named.contains(&***name));
     Some(format!(
         "the pending changes of {} are dropped, because release {} is not based on them",
         list(names)?,
@@ -230,7 +230,7 @@ pub fn data_of_removed_node(before: &State, node: NodeId) -> Option<String> {
 #[must_use]
 pub fn autoscaled_count(state: &State, key: &EnvironmentKey, service: &str) -> Option<String> {
     let environment = state.environments.get(key)?;
-    let loaded = loaded(state, key, environment.active.as_ref()?)?;
+    let loaded = active_release(state, key)?;
     let mut counts = loaded.desired.iter();
     let (name, count) = counts.find(|(name, _)| name.as_str() == service)?;
     let Limits { min, max } = loaded.bounds(name, &environment.settings);
@@ -248,7 +248,7 @@ pub fn autoscaled_count(state: &State, key: &EnvironmentKey, service: &str) -> O
 pub fn own_limits(state: &State, key: &EnvironmentKey) -> Option<String> {
     let environment = state.environments.get(key)?;
     let settings = &environment.settings;
-    let loaded = loaded(state, key, environment.active.as_ref()?)?;
+    let loaded = active_release(state, key)?;
     let has_own_limits = |(name, service): &(&ServiceName, &Service)| {
         !service.agent
             && (service.scale.is_some() || loaded.bounds(name, settings) != settings.limits)
@@ -353,7 +353,7 @@ pub fn ended_services(state: &State, rollout: &Rollout) -> Option<String> {
 /// For a restart of all services: that it includes those with data.
 #[must_use]
 pub fn restart_of_stateful(state: &State, key: &EnvironmentKey) -> Option<String> {
-    let active = loaded(state, key, state.environments.get(key)?.active.as_ref()?)?;
+    let active = active_release(state, key)?;
     Some(format!(
         "stateful services are down while they restart: {}; to leave them out next time: fleet \
          restart SERVICE {}",
@@ -401,10 +401,8 @@ pub fn skipped_canary(
 /// Says how many frontends of a service have no room, if any.
 #[must_use]
 pub fn lack_of_room(state: &State, environment: &EnvironmentKey, service: &str) -> Option<String> {
-    let active = state.environments.get(environment)?.active.as_ref()?;
-    let (key, loaded) = state
-        .loaded_in(environment)
-        .find(|it| it.0.release == *active)?;
+    let key = &state.environments.get(environment)?.active_key()?;
+    let loaded = state.loaded.get(key)?;
     let (name, desired) = loaded.desired.iter().find(|it| it.0.as_str() == service)?;
     let missing =
         desired.saturating_sub(state.group(key, name).map_or(0, |it| it.live_wanted())) as usize;

@@ -29,10 +29,7 @@ pub struct Readiness {
 
 /// Whether a release is the active one, or part of a rollout in progress.
 pub(super) fn serves(state: &State, environment: &Environment, release: &ReleaseId) -> bool {
-    let rollout = state
-        .rollouts
-        .get(&environment.key)
-        .filter(|it| !it.phase.has_ended());
+    let rollout = state.running_rollout(&environment.key);
     let rolling = rollout
         .into_iter()
         .flat_map(|it| [&it.incoming, &it.outgoing]);

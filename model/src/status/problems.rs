@@ -12,8 +12,8 @@ use std::{cmp::Reverse, collections::BTreeSet};
 pub use self::{cluster::slow_notes, status::Sections, tracker::Tracker};
 use super::{Problem, ProblemKind, Severity};
 use crate::{
-    State, Time, history::visits::Visits, ids::EnvironmentKey, plan::Observations,
-    rules::report::Waiting, team::problem::Key, text,
+    State, Time, history::visits::Visits, plan::Observations, rules::report::Waiting,
+    team::problem::Key, text,
 };
 
 /// What a control node knows beside the state. Only the leader has more than `nodes`.
@@ -60,12 +60,6 @@ impl Scene<'_> {
         // In an environment, causes come before their effects.
         all.sort_by_key(|it| it.environment.as_ref().map(|_| it.kind));
         all
-    }
-
-    fn is_open(self, kind: ProblemKind, key: &EnvironmentKey, subject: &str) -> bool {
-        self.state
-            .open_incident(&Key::new(kind, Some(key), subject))
-            .is_some()
     }
 
     /// Returns an open problem of an environment that cannot be observed now. It has not ended.

@@ -37,10 +37,7 @@ impl Removals {
         let data = |manifest: &Manifest, variables| {
             let mut names = manifest.data_names(variables);
             for (_, resource) in before.converted(key, manifest) {
-                names.insert(SourceName::new(
-                    SourceKind::Resource,
-                    resource.key.name.as_str(),
-                ));
+                names.insert(SourceName::resource(&resource.key.name));
                 if let Some(former) = &resource.definition.former_service {
                     names.remove(&SourceName::new(SourceKind::Volume, &former.volume));
                 }

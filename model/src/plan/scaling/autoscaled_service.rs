@@ -107,8 +107,7 @@ impl<'a> AutoscaledService<'a> {
         if bounds.min >= bounds.max {
             return Err(SkipReason::FixedCount);
         }
-        let rollout = state.rollouts.get(&key.environment);
-        let rollout = rollout.filter(|rollout| !rollout.phase.has_ended());
+        let rollout = state.running_rollout(&key.environment);
         let promotion = rollout.filter(|rollout| rollout.is_promoting(&key.release));
         let other = match promotion {
             Some(promotion) => {

@@ -36,10 +36,7 @@ impl<'a> Room<'a> {
         {
             return decision;
         }
-        let rollout = state
-            .rollouts
-            .get(&key.environment)
-            .filter(|it| it.is_promoting(&key.release));
+        let rollout = state.promotion_of(key);
         let releases = state.loaded_in(&key.environment).filter(|(it, _)| {
             *it == key || rollout.is_some_and(|rollout| rollout.is_promoting(&it.release))
         });

@@ -105,10 +105,7 @@ pub(super) fn stop_agents(
     draft: &mut Draft,
 ) -> u32 {
     let state = reconciler.state;
-    let is_agent = |frontend: &Frontend| {
-        let spec = state.spec(&frontend.loaded, &frontend.service);
-        spec.is_some_and(|spec| spec.agent)
-    };
+    let is_agent = |frontend: &Frontend| state.is_agent(&frontend.loaded, &frontend.service);
     let mut healthy = 0;
     for node in state.nodes.values().filter(|node| node.draining) {
         let needed = state

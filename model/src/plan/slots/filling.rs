@@ -136,10 +136,7 @@ impl Vacancy<'_> {
 
     fn order(&self, state: &State, slot: u32) -> (Turn, Rank) {
         let (key, rank) = (self.key, state.rank(self.key, self.service, slot));
-        let rollout = state
-            .rollouts
-            .get(&key.environment)
-            .filter(|it| it.is_promoting(&key.release));
+        let rollout = state.promotion_of(key);
         let is_first = self.running(state) == 0 && self.slots.first() == Some(&slot);
         let moving = state.balance.moving.and_then(|id| state.frontends.get(&id));
         let is_rebalanced = moving.is_some_and(|it| {

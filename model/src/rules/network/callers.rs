@@ -104,9 +104,7 @@ impl CallerTables {
 
 /// Lost and stopping processes count, because they may still have connections.
 fn hosts(state: &State, key: &EnvironmentKey) -> BTreeSet<NodeId> {
-    let frontends = state
-        .loaded_in(key)
-        .flat_map(|(key, _)| state.frontends_of(key));
+    let frontends = state.frontends_in_environment(key);
     let resources = state
         .resources_of(key)
         .flat_map(|it| it.instances())

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::{
     Rejection, State,
     app::environment::Environment,
-    ids::{EnvironmentKey, LoadedKey, ServiceName},
+    ids::ServiceName,
     manifest::{Completion, Manifest, Scale, Service, Storage, Variables, is_main_service},
     rejection::Code,
     rules::{cloning::DATA_SCHEMES, network::received},
@@ -134,17 +134,11 @@ fn is_server_in_source(
     environment: &Environment,
     service: &ServiceName,
 ) -> Option<bool> {
-    let name = environment.rehearsed();
-    let source = state.environments.get(&EnvironmentKey {
-        app: environment.key.app.clone(),
-        name: name
-            .filter(|_| !state.replays(Old::ONE_KIND_OF_SERVICE))?
-            .clone(),
-    })?;
-    let key = LoadedKey {
-        environment: source.key.clone(),
-        release: source.active.clone()?,
-    };
+    if state.replays(Old::ONE_KIND_OF_SERVICE) {
+        return None;
+    }
+    let source = state.rehearsed_by(environment)?;
+    let key = source.active_key()?;
     let loaded = state.loaded.get(&key)?;
     if loaded.converted.contains(service) {
         return Some(true);

@@ -26,13 +26,13 @@ pub(crate) fn is_due(state: &State, environment: &Environment, now: Time) -> boo
     let key = &environment.key;
     let history = state.snapshot_histories.get(key);
     let retry_at = history.and_then(|history| history.initial_retry_at);
-    let rollout = state.rollouts.get(key);
+
     let mut loaded = state.loaded_in(key);
     !state.replays(Old::NO_INITIAL_SNAPSHOTS)
         && environment.settings.snapshots.enabled
         && environment.cloning.is_none()
         && retry_at.is_none_or(|at| at <= now)
-        && rollout.is_none_or(|rollout| rollout.phase.has_ended())
+        && !state.is_rolling(key)
         && loaded.all(|(_, loaded)| loaded.status != LoadedStatus::Loading)
         && !state.last_restore(key).is_some_and(|r| r.is_running())
         && !state.snapshots_of(key).any(Snapshot::is_in_progress)

@@ -54,10 +54,7 @@ impl Forecast {
 
     /// A rollout can end while an agent still lacks room on a node.
     fn unplaced_agents(&self, name: &ServiceName) -> u32 {
-        let is_agent = self
-            .ended
-            .spec(&self.release, name)
-            .is_some_and(|it| it.agent);
+        let is_agent = self.ended.is_agent(&self.release, name);
         let loaded = self
             .ended
             .loaded

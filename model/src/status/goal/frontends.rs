@@ -26,11 +26,8 @@ struct Frontends<'a> {
 impl<'a> Frontends<'a> {
     fn of(state: &'a State, key: &'a LoadedKey, waiting: &'a [Waiting]) -> Self {
         let withdrawn = || {
-            let releases = state.loaded_in(&key.environment);
-            releases
-                .flat_map(|(key, _)| state.frontends_of(key))
-                .filter(|it| is_withdrawn(it))
-                .count()
+            let all = state.frontends_in_environment(&key.environment);
+            all.filter(|it| is_withdrawn(it)).count()
         };
         let silent_ingress = waiting
             .iter()

@@ -6,7 +6,6 @@ use crate::{
     Rejection, State, Time,
     cluster::event::Kind,
     ids::{AppName, EnvironmentKey},
-    process::frontend::Frontend,
     rejection::Code,
     rules::report::Waiting,
     status::Problem,
@@ -96,10 +95,10 @@ impl Subject {
                     match *self == Self::Named(f.name()) {
                         true => format!(
                             "{}; it has {}",
-                            describe(state, f),
+                            state.describe_frontend(f),
                             state.rank(&f.loaded, &f.service, f.slot)
                         ),
-                        false => describe(state, f),
+                        false => state.describe_frontend(f),
                     },
                 )
             });
@@ -137,21 +136,6 @@ impl Subject {
             text: event.message.clone(),
             actor: Some(event.actor.clone()),
         })
-    }
-}
-
-/// Describes a frontend, as in `web-7 on node-2 is unhealthy: ...`.
-pub(in crate::status) fn describe(state: &State, frontend: &Frontend) -> String {
-    let node = state.nodes.get(&frontend.node);
-    let node = node.map_or("a removed node", |node| &node.name);
-    let text = format!(
-        "{} on {node} is {}",
-        frontend.name(),
-        frontend.observed.phase
-    );
-    match frontend.observed.reason.to_string().as_str() {
-        "" => text,
-        reason => format!("{text}: {reason}"),
     }
 }
 

@@ -11,7 +11,7 @@ use crate::{
     },
     data::resource::ResourceKey,
     history::visits::{self, Seconds, Traffic},
-    ids::{EnvironmentKey, LoadedKey, ServiceName},
+    ids::{EnvironmentKey, ServiceName},
     process::{frontend::Phase, health::Times, job::Job},
     rules::{
         report::{Reason, Waiting},
@@ -152,7 +152,7 @@ fn of_releases(state: &State, environment: &Environment) -> Vec<Problem> {
         for frontend in
             frontends.filter(|it| it.holds_slot() && it.observed.phase == Phase::Unhealthy)
         {
-            let detail = overview::explain::describe(state, frontend);
+            let detail = state.describe_frontend(frontend);
             let problem = Problem::of(key, frontend.service.as_str(), Kind::Unhealthy, detail);
             all.push(problem.noted_if(environment.active.as_ref() != Some(release)));
         }
@@ -172,9 +172,7 @@ fn bad_nodes(
         .filter(move |(_, it)| now < it.avoided_until().plus(MEMORY));
     recent.filter_map(move |(node, it)| {
         let (name, service) = (&state.nodes.get(node)?.name, &it.service);
-        let mut all = state
-            .loaded_in(key)
-            .flat_map(|(key, _)| state.frontends_of(key));
+        let mut all = state.frontends_in_environment(key);
         all.find(|other| {
             other.service == *service
                 && other.healthy()
@@ -278,6 +276,23 @@ struct Service<'a> {
 }
 
 impl Service<'_> {
+    fn key(&self, kind: Kind) -> Key {
+        Key::new(kind, Some(&self.environment.key), self.name.as_str())
+    }
+
+    fn problem(&self, kind: Kind, detail: String) -> Problem {
+        Problem::of(&self.environment.key, self.name.as_str(), kind, detail)
+    }
+
+    fn is_open(&self, kind: Kind) -> bool {
+        self.scene.state.open_incident(&self.key(kind)).is_some()
+    }
+
+    fn visits(&self) -> Option<&Seconds> {
+        let mut all = self.scene.observed.visits.of(&self.environment.key);
+        all.find_map(|(name, seconds)| (name == self.name).then_some(seconds))
+    }
+
     /// `others` are the problems of its environment.
     fn problems(&self, others: &[Problem], failures: &[&str]) -> Vec<Problem> {
         let (state, key, name) = (self.scene.state, &self.environment.key, self.name.as_str());
@@ -291,59 +306,37 @@ impl Service<'_> {
         });
         let outage = match is_up {
             true => self.overload().or_else(|| self.errors()),
-            false => self.is_failing(others).then(|| {
-                Problem::of(
-                    key,
-                    name,
-                    Kind::Down,
-                    format!("{name} has no healthy frontend"),
-                )
-            }),
+            false => self
+                .is_failing(others)
+                .then(|| self.problem(Kind::Down, format!("{name} has no healthy frontend"))),
         };
         // During a rollout, the failures can be those of the new release.
         let may_be_new = || state.is_rolling(key) && !self.has_failed();
-        let unstable =
-            match self.scene.is_open(Kind::Unstable, key, name) && failures.contains(&name) {
-                true => unstable(key, name, failures).or_else(|| {
-                    self.scene
-                        .unchanged(&Key::new(Kind::Unstable, Some(key), name))
-                }),
-                false => unstable(key, name, failures).filter(|_| !may_be_new()),
-            };
+        let unstable = match self.is_open(Kind::Unstable) && failures.contains(&name) {
+            true => unstable(key, name, failures)
+                .or_else(|| self.scene.unchanged(&self.key(Kind::Unstable))),
+            false => unstable(key, name, failures).filter(|_| !may_be_new()),
+        };
         outage.into_iter().chain(unstable).collect()
     }
 
     /// Tells an outage from the gap of a restart, of a wake-up or of a deploy, however long that is.
     fn is_failing(&self, others: &[Problem]) -> bool {
-        let (
-            Scene {
-                state,
-                tracker,
-                now,
-                ..
-            },
-            key,
-        ) = (self.scene, &self.environment.key);
-        let name = self.name.as_str();
+        let (scene, name) = (self.scene, self.name.as_str());
         let stops_it = |it: &Problem| match it.kind {
             Kind::Unhealthy | Kind::Blocked => [name, ""].contains(&it.subject.as_str()),
             kind => matches!(kind, Kind::ResourceDown | Kind::ResourceLost),
         };
-        let loaded = LoadedKey {
-            environment: key.clone(),
-            release: self.active.release.clone(),
-        };
+        let active = self.environment.active_key();
+        let mut frontends = active.iter().flat_map(|key| scene.state.frontends_of(key));
+        let was_down = || scene.tracker.recent(self.key(Kind::Down), false, scene.now);
         others
             .iter()
             .any(|it| it.severity != Severity::Note && stops_it(it))
-            || self.scene.is_open(Kind::Down, key, name)
-            || tracker
-                .recent(Key::new(Kind::Down, Some(key), name), false, now)
-                .is_some()
+            || self.is_open(Kind::Down)
+            || was_down().is_some()
             || self.has_failed()
-            || state
-                .frontends_of(&loaded)
-                .any(|it| it.service == *self.name && it.observed.phase == Phase::Lost)
+            || frontends.any(|it| it.service == *self.name && it.observed.phase == Phase::Lost)
     }
 
     fn has_failed(&self) -> bool {
@@ -358,41 +351,35 @@ impl Service<'_> {
     }
 
     fn overload(&self) -> Option<Problem> {
-        let (Scene { observed, now, .. }, key, name) =
-            (self.scene, &self.environment.key, self.name.as_str());
-        let (_, seconds) = observed.visits.of(key).find(|it| it.0 == self.name)?;
-        let span = if self.scene.is_open(Kind::Overloaded, key, name) {
+        let (name, seconds) = (self.name, self.visits()?);
+        let span = if self.is_open(Kind::Overloaded) {
             SHORT_WINDOW
         } else {
             FRESH
         };
-        let refused = seconds.over(span, now).refused;
+        let refused = seconds.over(span, self.scene.now).refused;
         let detail = || {
             format!(
                 "{name} gets more requests than it can serve, and {refused} were refused within {span}"
             )
         };
-        (refused > 0).then(|| Problem::of(key, name, Kind::Overloaded, detail()))
+        (refused > 0).then(|| self.problem(Kind::Overloaded, detail()))
     }
 
     fn errors(&self) -> Option<Problem> {
-        let (Scene { observed, now, .. }, key, name) =
-            (self.scene, &self.environment.key, self.name.as_str());
-        let Some((_, seconds)) = observed.visits.of(key).find(|it| it.0 == self.name) else {
+        let (Scene { observed, now, .. }, name) = (self.scene, self.name);
+        let Some(seconds) = self.visits() else {
             let is_new_leader = now.since(observed.observations.since) < MEMORY;
-            return is_new_leader.then(|| {
-                self.scene
-                    .unchanged(&Key::new(Kind::Errors, Some(key), name))
-            })?;
+            return is_new_leader.then(|| self.scene.unchanged(&self.key(Kind::Errors)))?;
         };
         let Traffic {
             requests, errors, ..
-        } = match self.scene.is_open(Kind::Errors, key, name) {
+        } = match self.is_open(Kind::Errors) {
             true => still_failing(seconds, now)?,
             false => failing(seconds, now)?,
         };
         let detail = format!("{errors} of the last {requests} requests to {name} have failed");
-        Some(Problem::of(key, name, Kind::Errors, detail))
+        Some(self.problem(Kind::Errors, detail))
     }
 }
 

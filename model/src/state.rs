@@ -364,6 +364,12 @@ impl State {
         all.map(|environment| environment.key.clone()).collect()
     }
 
+    /// Returns an id that nothing has had before.
+    pub(crate) fn take_id(&mut self) -> u64 {
+        self.next_id += 1;
+        self.next_id - 1
+    }
+
     /// Nodes with a role, in id order.
     pub fn nodes_with(&self, role: Role) -> impl Iterator<Item = &Node> {
         self.nodes.values().filter(move |node| node.has(role))

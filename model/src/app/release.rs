@@ -7,7 +7,7 @@ use fleet_wire::Wire;
 use crate::{
     Time,
     ids::ServiceName,
-    ids::{BuildId, EnvironmentKey, ReleaseId},
+    ids::{BuildId, EnvironmentKey, LoadedKey, ReleaseId},
     manifest::Variables,
 };
 
@@ -60,6 +60,16 @@ pub struct Release {
     /// The services that could have completed, but still ran when it was replaced.
     #[wire(13)]
     pub long_running: imbl::OrdSet<ServiceName>,
+}
+
+impl Release {
+    /// Returns the key that the release has while it is loaded.
+    pub(crate) fn loaded_key(&self) -> LoadedKey {
+        LoadedKey {
+            environment: self.environment.clone(),
+            release: self.id.clone(),
+        }
+    }
 }
 
 /// How a release went wrong. Such a release is not a default rollback target, and the next release

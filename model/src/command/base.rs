@@ -10,7 +10,7 @@ use crate::{
     State,
     app::environment::{Environment, Previous},
     app::release::{Outcome, Release, differing},
-    ids::{BuildId, EnvironmentKey, LoadedKey, ReleaseId},
+    ids::{BuildId, EnvironmentKey, ReleaseId},
     manifest::{Completion, Variables},
     state::replay::Old,
 };
@@ -52,10 +52,7 @@ pub(super) fn deactivate(state: &mut State, outgoing: &ReleaseId) {
         return;
     };
     release.deactivated = now;
-    let key = LoadedKey {
-        environment: release.environment.clone(),
-        release: outgoing.clone(),
-    };
+    let key = release.loaded_key();
     if let Some(loaded) = state.loaded.get(&key).filter(|_| records_exits) {
         let services = loaded.manifest.services.iter().filter(|(name, it)| {
             it.runtime.lifetime.completion == Completion::Allowed

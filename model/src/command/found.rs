@@ -154,8 +154,7 @@ fn free_id(state: &mut State, finding: &Finding) -> VolumeId {
     if finding.directory.cluster == state.cluster.id && id.0 < state.next_id && !is_taken {
         return id;
     }
-    state.next_id += 1;
-    VolumeId(state.next_id - 1)
+    VolumeId(state.take_id())
 }
 
 /// Returns what the label or the state knows of a directory, or else invents a name for it.

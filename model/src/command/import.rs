@@ -217,8 +217,7 @@ fn load_data(
         let known = copies::size_and_replicas(state, &data.blob.digest);
         data.blob.replicas = known.map_or_else(OrdSet::new, |(_, replicas)| replicas.clone());
     }
-    let id = SnapshotId(state.next_id);
-    state.next_id += 1;
+    let id = SnapshotId(state.take_id());
     let snapshot = Snapshot {
         id,
         name: lifecycle::generated_name(state, key, Trigger::Manual)?,

@@ -131,7 +131,7 @@ pub(super) fn create(
     if running != Some(true) {
         data_use::begin(state, &spec.environment, &loaded, EmptyStart::Refuse)?;
     }
-    let id = FrontendId(state.next_id);
+    let id = FrontendId(state.take_id());
     let job = Job {
         id,
         spec,
@@ -146,7 +146,6 @@ pub(super) fn create(
         end: None,
         revision: state.index,
     };
-    state.next_id += 1;
     if job.timer().is_none() {
         // The event omits the command, which can contain secrets.
         let message = format!("created from release {release}");

@@ -198,7 +198,7 @@ fn create(
         name: node.name.clone(),
     };
     let mut new = Move {
-        id: MoveId(state.next_id),
+        id: MoveId(state.take_id()),
         environment: volume.environment.clone(),
         resource: group.resource.map(|resource| resource.key.name.clone()),
         items: Vec::new(),
@@ -215,7 +215,6 @@ fn create(
         revision: state.index,
         mirror: mirror.map(|it| it.id),
     };
-    state.next_id += 1;
     for (position, volume) in group.volumes.iter().enumerate() {
         match mirror.and_then(|it| it.items.get(position)) {
             Some(it) => new.items.push(Item {

@@ -171,10 +171,7 @@ pub(super) fn mark_known_good(state: &mut State, release: Option<&ReleaseId>) {
     let now = state.now;
     if let Some(release) = release.and_then(|id| state.releases.get_mut(id)) {
         release.known_good_at = Some(now);
-        let key = LoadedKey {
-            environment: release.environment.clone(),
-            release: release.id.clone(),
-        };
+        let key = release.loaded_key();
         keep_check_hosts(state, &key);
     }
 }

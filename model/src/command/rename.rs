@@ -87,10 +87,8 @@ pub(super) fn apply(
 }
 
 fn resource_key(key: &EnvironmentKey, source: &SourceName) -> Result<ResourceKey, Rejection> {
-    Ok(ResourceKey {
-        environment: key.clone(),
-        name: ResourceName::parse(&source.name).map_err(invalid)?,
-    })
+    let name = ResourceName::parse(&source.name).map_err(invalid)?;
+    Ok(ResourceKey::new(key, name))
 }
 
 fn check_names(

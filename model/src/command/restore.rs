@@ -43,8 +43,7 @@ pub(super) fn begin(
             state.record(actor, Some(key), name, event);
         }
     }
-    let id = RestoreId(state.next_id);
-    state.next_id += 1;
+    let id = RestoreId(state.take_id());
     let restore = Restore {
         id,
         environment: key.clone(),

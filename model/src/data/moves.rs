@@ -178,10 +178,7 @@ impl Move {
 
     #[must_use]
     pub fn resource_key(&self) -> Option<ResourceKey> {
-        Some(ResourceKey {
-            environment: self.environment.clone(),
-            name: self.resource.clone()?,
-        })
+        Some(ResourceKey::new(&self.environment, self.resource.clone()?))
     }
 
     /// Returns the result of a move that has switched or failed, as a sentence.

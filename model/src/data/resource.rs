@@ -239,6 +239,13 @@ impl fmt::Debug for Password {
     }
 }
 
+impl ResourceKey {
+    pub(crate) fn new(environment: &EnvironmentKey, name: ResourceName) -> Self {
+        let environment = environment.clone();
+        Self { environment, name }
+    }
+}
+
 impl Resource {
     pub(crate) fn needs_password(&self) -> bool {
         self.password.0.is_empty()

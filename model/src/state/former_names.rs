@@ -62,10 +62,7 @@ impl State {
         key: &EnvironmentKey,
         name: &ResourceName,
     ) -> Option<&Resource> {
-        let get = |name| {
-            let environment = key.clone();
-            self.resources.get(&ResourceKey { environment, name })
-        };
+        let get = |name| self.resources.get(&ResourceKey::new(key, name));
         get(name.clone()).or_else(|| {
             let current = self.current_name(key, SourceKind::Resource, name.as_str());
             get(ResourceName::parse(current).ok()?)

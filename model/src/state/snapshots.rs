@@ -137,10 +137,7 @@ impl State {
     /// Returns the resource of an environment that a name refers to.
     #[must_use]
     pub fn source_resource(&self, key: &EnvironmentKey, source: &SourceName) -> Option<&Resource> {
-        let resource = ResourceKey {
-            environment: key.clone(),
-            name: ResourceName::parse(&source.name).ok()?,
-        };
+        let resource = ResourceKey::new(key, ResourceName::parse(&source.name).ok()?);
         let found = self.resources.get(&resource);
         found.filter(|_| source.kind == SourceKind::Resource)
     }

@@ -96,8 +96,7 @@ impl State {
         // Volumes share the id counter of frontends. A recovery of the cluster, which can lose
         // recent changes, advances that counter, so a new volume never gets the id of an old
         // directory on a worker.
-        let id = VolumeId(self.next_id);
-        self.next_id += 1;
+        let id = VolumeId(self.take_id());
         let volume = Volume::new(id, environment, name, kind, self.now);
         self.volumes.insert(id, volume);
         id

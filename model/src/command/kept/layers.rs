@@ -54,8 +54,7 @@ fn keep(state: &mut State, node: NodeId, layer: &Layer, actor: &Arc<str>) -> Res
         return Ok(());
     }
     let key = owner.unwrap_or_else(|| layer.environment.clone());
-    let (id, name) = (VolumeId(state.next_id), format!("{}:/", layer.service));
-    state.next_id += 1;
+    let (id, name) = (VolumeId(state.take_id()), format!("{}:/", layer.service));
     let from = Directory {
         cluster: format!("{}/{ENDED_LAYERS}", state.cluster.id),
         id: VolumeId(layer.id),

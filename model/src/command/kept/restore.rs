@@ -232,10 +232,8 @@ fn restore_resource(
     stored: &(Definition, Password),
     environment: &EnvironmentKey,
 ) -> Result<(), Rejection> {
-    let key = ResourceKey {
-        environment: environment.clone(),
-        name: ResourceName::parse(&kept.volume.name).map_err(invalid)?,
-    };
+    let name = ResourceName::parse(&kept.volume.name).map_err(invalid)?;
+    let key = ResourceKey::new(environment, name);
     let stored = &(runnable(state, &key, &stored.0)?, stored.1.clone());
     match state.resources.get(&key).map(|r| &r.definition) {
         None => resource::add(state, key.clone(), stored.0.clone())?,

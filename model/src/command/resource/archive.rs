@@ -111,12 +111,13 @@ fn begin(state: &mut State, resource: &mut Resource, next: Position) {
             event::resource::archive_gap(until, message),
         );
     }
+    let id = state.take_id();
     let node = resource.primary.node.and_then(|id| state.nodes.get(&id));
     let all = &mut resource.archives.all;
     all.retain(|archive| archive.period().is_some());
     all.drain(..all.len().saturating_sub(MAX_ARCHIVES - 1));
     all.push(Archive {
-        directory: format!("{}/wal/{}", state.cluster.id, state.next_id),
+        directory: format!("{}/wal/{id}", state.cluster.id),
         definition: resource.definition.clone(),
         bases: Vec::new(),
         next,
@@ -124,7 +125,6 @@ fn begin(state: &mut State, resource: &mut Resource, next: Position) {
         architecture: node.map(|it| it.architecture.clone()),
         is_suspect: false,
     });
-    state.next_id += 1;
     resource.archives.is_open = true;
 }
 

@@ -28,10 +28,7 @@ pub(in crate::command) fn declare(
         return Ok(());
     };
     for (name, spec) in loaded.manifest.built_in_resources(&loaded.variables) {
-        let key = ResourceKey {
-            environment: environment.clone(),
-            name: name.clone(),
-        };
+        let key = ResourceKey::new(environment, name.clone());
         let definition = Definition::resolve(&build, name, spec)?.map(|mut it| {
             it.durable |= state.adds_standby(environment, Some(spec), &it.clone().examined(state));
             it

@@ -58,13 +58,12 @@ pub(super) fn place(
     }
     instance.process = Some(Process {
         outdated: None,
-        id: FrontendId(state.next_id),
+        id: FrontendId(state.take_id()),
         node,
         placed_at: state.now,
         stop_reason: None,
         observed: Observed::assigned(state.now),
     });
-    state.next_id += 1;
     let node = &state.nodes.get(&node)?.name;
     let event = event::resource::starting(node, format!("is starting on node {node}"));
     record_member(state, &resource, member, event);

@@ -18,11 +18,6 @@ use crate::{
     state::replay::Old,
 };
 
-fn resource_key(environment: &EnvironmentKey, name: ResourceName) -> ResourceKey {
-    let environment = environment.clone();
-    ResourceKey { environment, name }
-}
-
 /// Creates the temporary resource or volume that an item is loaded into.
 pub(super) fn prepare(state: &mut State, restore: &Restore, item: &Item) -> Result<Stage, String> {
     let key = &restore.environment;
@@ -84,7 +79,7 @@ fn add_instance(
 ) -> Result<Stage, String> {
     let key = &restore.environment;
     let name = ResourceName::parse(&format!("restore-{}", restore.id));
-    let temporary = resource_key(key, name.map_err(|error| error.to_string())?);
+    let temporary = ResourceKey::new(key, name.map_err(|error| error.to_string())?);
     if state.resources.contains_key(&temporary) {
         return Err(format!("resource {} already exists", temporary.name));
     }
@@ -126,7 +121,7 @@ pub(super) fn keep(state: &mut State, key: &EnvironmentKey, item: &Item) -> Stag
             },
         },
         Stage::LoadingDump(name) => {
-            let temporary = resource_key(key, name.clone());
+            let temporary = ResourceKey::new(key, name.clone());
             let loaded = state.resources.get_mut(&temporary).and_then(|instance| {
                 let resource = (instance.definition.clone(), instance.password.clone());
                 Some((instance.primary.volume.take()?, Some(resource)))
@@ -147,7 +142,8 @@ pub(super) fn keep(state: &mut State, key: &EnvironmentKey, item: &Item) -> Stag
 pub(super) fn discard(state: &mut State, key: &EnvironmentKey, stage: &Stage) {
     match stage {
         Stage::LoadingDump(name) => {
-            resource::remove(state, &resource_key(key, name.clone()), Reason::Destroyed);
+            let temporary = ResourceKey::new(key, name.clone());
+            resource::remove(state, &temporary, Reason::Destroyed);
         }
         Stage::LoadingFiles(volume) | Stage::Loaded { volume, .. } => state.discard_volume(*volume),
         Stage::Waiting | Stage::Done => {}
@@ -213,7 +209,7 @@ pub(super) fn adopt(state: &mut State, key: &EnvironmentKey, item: &Item, purpos
     if let Some(Content::VolumeFiles(kind)) = part.as_ref().map(|it| &it.source.content) {
         volume::adopt(state, *volume, *kind, Reason::Replaced);
     } else if let (Some(stored), Ok(name)) = (resource, ResourceName::parse(&item.source.name)) {
-        resource::adopt(state, &resource_key(key, name), *volume, stored);
+        resource::adopt(state, &ResourceKey::new(key, name), *volume, stored);
     }
     if let Input::Conversion(conversion) = &item.input {
         volume::retire(state, conversion.volume);

@@ -56,8 +56,7 @@ pub(in crate::command) fn begin(
         Some(name) => name,
         None => generated_name(state, key, trigger)?,
     };
-    let id = SnapshotId(state.next_id);
-    state.next_id += 1;
+    let id = SnapshotId(state.take_id());
     let now = state.now;
     match trigger {
         Trigger::Automated => {

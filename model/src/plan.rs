@@ -121,8 +121,7 @@ pub struct Observations {
 impl Observations {
     /// Returns a placer that considers the free disk space of nodes.
     fn placer<'a>(&self, state: &'a State, now: Time) -> Placer<'a> {
-        let placer = Placer::of(state, now).avoiding(&self.full_disks);
-        placer.with_disks(&self.disks)
+        Placer::of(state, now).with_disks(&self.disks, &self.full_disks)
     }
 }
 
@@ -261,6 +260,16 @@ impl Draft {
         self.waiting.push(Waiting {
             environment: Some(key.environment.clone()),
             release: Some(key.release.clone()),
+            since,
+            reason,
+        });
+    }
+
+    /// Reports a wait that concerns no release in particular.
+    fn wait_in(&mut self, environment: Option<&EnvironmentKey>, since: Time, reason: Reason) {
+        self.waiting.push(Waiting {
+            environment: environment.cloned(),
+            release: None,
             since,
             reason,
         });

@@ -22,7 +22,7 @@ mod window;
 pub(crate) use self::decide::RECENT;
 pub(crate) use self::latency::{LATENCY_BUCKETS, latency_percentile};
 pub use self::{
-    decide::{Blockers, Coverage, DecisionInput, Mode, ScaleDownBlocker, decide},
+    decide::{Coverage, DecisionInput, Mode, ScaleDownBlocker, decide},
     external::{external_metrics, metric_frontend},
     latency::latency_bound,
     signals::{

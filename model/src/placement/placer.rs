@@ -109,14 +109,13 @@ impl<'a> Placer<'a> {
         self.excluded.insert(node);
     }
 
-    /// Makes these nodes the last choice.
-    pub(crate) fn avoiding(mut self, full_disks: &BTreeSet<NodeId>) -> Self {
-        self.full_disks.clone_from(full_disks);
-        self
-    }
-
-    /// Prefers nodes that can reserve the size of a new volume.
-    pub(crate) fn with_disks(mut self, disks: &BTreeMap<NodeId, Disk>) -> Self {
+    /// Prefers nodes that can reserve the size of a new volume, and makes `full` the last choice.
+    pub(crate) fn with_disks(
+        mut self,
+        disks: &BTreeMap<NodeId, Disk>,
+        full: &BTreeSet<NodeId>,
+    ) -> Self {
+        self.full_disks.clone_from(full);
         self.space = Space::of(self.state, disks);
         self
     }

@@ -85,7 +85,7 @@ fn advance(
 ) {
     let name = certificate.name.clone();
     let deadline = order.began.plus(ORDER_TIMEOUT);
-    if draft.now >= deadline {
+    if draft.has_come(deadline) {
         let problem = format!("the order at {} timed out after an hour", managed.directory);
         draft.commands.push(command(AcmeChange::Fail(AcmeFailed {
             name,
@@ -97,7 +97,6 @@ fn advance(
         })));
         return;
     }
-    draft.wake(deadline);
     let Some(placed) = order.placed.as_ref().filter(|placed| !placed.ready) else {
         return;
     };

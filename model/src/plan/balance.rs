@@ -38,20 +38,14 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
         return;
     }
     let has_other_work = !draft.commands.is_empty() || !draft.steps.is_empty();
-    if has_other_work || !draft.placements.is_empty() {
-        return;
-    }
-    if balance.not_before > draft.now {
-        draft.wake(balance.not_before);
+    if has_other_work || !draft.placements.is_empty() || !draft.has_come(balance.not_before) {
         return;
     }
     let moving = balance.moving.and_then(|id| state.frontends.get(&id));
-    if moving.is_some_and(|frontend| state.is_moving(frontend)) {
-        let until = balance.not_before.plus(MOVE_TIMEOUT);
-        if draft.now < until {
-            draft.wake(until);
-            return;
-        }
+    if moving.is_some_and(|frontend| state.is_moving(frontend))
+        && !draft.has_come(balance.not_before.plus(MOVE_TIMEOUT))
+    {
+        return;
     }
     let (turn, turns) = draft.turn(state.loaded.len() * state.nodes.len(), NODES_PER_PLAN);
     let releases = || state.loaded.iter().skip(turn).step_by(turns);

@@ -17,7 +17,7 @@ use crate::{
     ids::{AppName, NodeId},
     placement::capacity::{Requested, UNKNOWN_BYTES},
     placement::choice,
-    rules::report::{NodeName, Reason, Refusal, Waiting},
+    rules::report::{Reason, Refusal},
 };
 
 /// A worker with less memory runs one step at a time, because each may use 2 GiB.
@@ -53,14 +53,16 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
     let mut running = running_steps(state);
     for (build, step) in pending {
         let deadline = build.created.plus(STEP_DEADLINE);
-        if deadline <= draft.now {
+        if draft.has_come(deadline) {
             let why = timeout_reason(state, step);
             fail(build, why, draft);
             continue;
         }
-        draft.wake(deadline);
+        let since = step.since.max(build.created);
         match step.node.map(|node| (node, node_unless_lost(state, node))) {
-            Some((_, Some(node))) => report_wait(build, step, building_reason(node), draft),
+            Some((_, Some(node))) => {
+                draft.wait_in(None, since, Reason::Building { node: node.into() })
+            }
             Some((lost, None)) if step.attempt >= STEP_ATTEMPTS => {
                 let lost = node_name(state, lost);
                 let why =
@@ -76,7 +78,7 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
                         node,
                     });
                 }
-                Err(refusals) => report_wait(build, step, Reason::NoBuilder { refusals }, draft),
+                Err(refusals) => draft.wait_in(None, since, Reason::NoBuilder { refusals }),
             },
         }
     }
@@ -155,15 +157,6 @@ fn refusal_reason(node: &Node, build: &Build, running: &[&AppName]) -> Option<&'
     }
 }
 
-fn building_reason(node: &Node) -> Reason {
-    Reason::Building {
-        node: NodeName {
-            id: node.id,
-            name: node.name.clone(),
-        },
-    }
-}
-
 fn timeout_reason(state: &State, step: &BuildStep) -> String {
     match step.node {
         Some(node) => format!(
@@ -183,15 +176,6 @@ fn fail(build: &Build, reason: String, draft: &mut Draft) {
     draft.commands.push(Command::FailBuild {
         build: build.id.clone(),
         expected_revision: build.revision,
-        reason,
-    });
-}
-
-fn report_wait(build: &Build, step: &BuildStep, reason: Reason, draft: &mut Draft) {
-    draft.waiting.push(Waiting {
-        environment: None,
-        release: None,
-        since: step.since.max(build.created),
         reason,
     });
 }

@@ -3,22 +3,15 @@
 use super::Draft;
 use crate::{
     State,
-    rules::{
-        copies::required_replicas,
-        report::{Reason, Waiting},
-    },
+    rules::{copies::required_replicas, report::Reason},
 };
 
 pub(super) fn plan(state: &State, draft: &mut Draft) {
     for build in state.running_builds().filter(|it| it.step.is_none()) {
-        draft.waiting.push(Waiting {
-            environment: None,
-            release: None,
-            since: build.created,
-            reason: Reason::Copies {
-                have: build.copies() as u32,
-                want: required_replicas(state) as u32,
-            },
-        });
+        let reason = Reason::Copies {
+            have: build.copies() as u32,
+            want: required_replicas(state) as u32,
+        };
+        draft.wait_in(None, build.created, reason);
     }
 }

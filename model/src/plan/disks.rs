@@ -7,7 +7,7 @@ use crate::{
     State,
     cluster::node::Role,
     ids::NodeId,
-    rules::report::{NodeName, Reason, Waiting},
+    rules::report::{NodeName, Reason},
     time::Millis,
 };
 
@@ -25,10 +25,7 @@ pub(super) fn report(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut D
     let nodes: Vec<_> = full_disks
         .iter()
         .filter_map(|id| state.nodes.get(id))
-        .map(|node| NodeName {
-            id: node.id,
-            name: node.name.clone(),
-        })
+        .map(NodeName::from)
         .collect();
     if nodes.is_empty() {
         return;
@@ -41,14 +38,8 @@ pub(super) fn report(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut D
         .map(|waiting| (waiting.environment.clone(), waiting.since))
         .collect();
     for (environment, since) in affected {
-        draft.waiting.push(Waiting {
-            environment,
-            release: None,
-            since,
-            reason: Reason::DiskFull {
-                nodes: nodes.clone(),
-            },
-        });
+        let nodes = nodes.clone();
+        draft.wait_in(environment.as_ref(), since, Reason::DiskFull { nodes });
     }
 }
 

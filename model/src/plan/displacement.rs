@@ -14,7 +14,7 @@ use crate::{
     ids::NodeId,
     manifest::Compute,
     placement::{
-        self,
+        self, Placer,
         capacity::{self, Requested},
     },
     process::frontend::{Desired, Frontend},
@@ -80,16 +80,20 @@ pub(super) fn make_room(state: &State, claim: &Claim<'_>, draft: &mut Draft) -> 
     })
 }
 
-/// Displaces frontends if their requests keep a server of production from starting.
-pub(super) fn for_resource(
+/// Chooses the node of a server. Displaces frontends if their requests keep a server of production
+/// from starting.
+pub(super) fn place(
     state: &State,
+    placer: &mut Placer<'_>,
     resource: &Resource,
     member: Member,
-    refusals: &[Refusal],
     draft: &mut Draft,
-) {
-    let key = &resource.key;
-    if placement::is_full(refusals) && state.is_production(&key.environment) {
+) -> Result<NodeId, Vec<Refusal>> {
+    let (key, placed) = (&resource.key, placer.place_instance(resource, member));
+    if let Err(refusals) = &placed
+        && placement::is_full(refusals)
+        && state.is_production(&key.environment)
+    {
         let claim = Claim {
             name: &format!("resource {} of {}", key.name, key.environment),
             memory_bytes: resource.definition.limits.memory_bytes.unwrap_or(0),
@@ -98,6 +102,7 @@ pub(super) fn for_resource(
         };
         make_room(state, &claim, draft);
     }
+    placed
 }
 
 fn eviction<'a>(state: &'a State, claim: &Claim<'_>, node: &Node) -> Option<Eviction<'a>> {

@@ -9,7 +9,7 @@ use super::{IngressObservation, Observations};
 use crate::{
     State, Time,
     app::rollout::SILENT_INGRESS_HOLD,
-    cluster::node::{LOST_AFTER, Role},
+    cluster::node::{LOST_AFTER, Node, Role},
     ids::{EnvironmentKey, FrontendId, NodeId},
     rules::report::NodeName,
 };
@@ -26,8 +26,7 @@ pub struct Ingresses<'a> {
 
 #[derive(Debug)]
 struct Ingress<'a> {
-    id: NodeId,
-    name: &'a str,
+    node: &'a Node,
     observation: Option<&'a IngressObservation>,
     /// The time of its last report, but not before the leader's election.
     last_seen: Time,
@@ -50,8 +49,7 @@ impl<'a> Ingresses<'a> {
                     observation.last_seen.max(observations.since)
                 });
                 let ingress = Ingress {
-                    id: node.id,
-                    name: &node.name,
+                    node,
                     observation,
                     last_seen,
                 };
@@ -139,7 +137,8 @@ impl<'a> Ingresses<'a> {
     /// Returns the nodes that have the ingress role, but no live ingress process.
     #[must_use]
     pub fn unresponsive(&self) -> Vec<NodeName> {
-        let is_down = |silent: &&Ingress| self.live.iter().all(|live| live.id != silent.id);
+        let is_down =
+            |silent: &&Ingress| self.live.iter().all(|live| live.node.id != silent.node.id);
         let mut nodes = names(self.silent.iter().filter(is_down));
         nodes.dedup();
         nodes
@@ -151,7 +150,10 @@ impl<'a> Ingresses<'a> {
         let may_be_up =
             |ingress: &&Ingress<'_>| self.now.since(ingress.last_seen) < SILENT_INGRESS_HOLD;
         let silent = self.silent.iter().filter(may_be_up);
-        self.live.iter().chain(silent).map(|ingress| ingress.id)
+        self.live
+            .iter()
+            .chain(silent)
+            .map(|ingress| ingress.node.id)
     }
 
     /// Returns the next time at which a live ingress becomes silent or a silent one is assumed to
@@ -181,10 +183,5 @@ impl Ingress<'_> {
 }
 
 fn names<'a, 'b: 'a>(ingresses: impl Iterator<Item = &'a Ingress<'b>>) -> Vec<NodeName> {
-    ingresses
-        .map(|i| NodeName {
-            id: i.id,
-            name: i.name.to_owned(),
-        })
-        .collect()
+    ingresses.map(|ingress| ingress.node.into()).collect()
 }

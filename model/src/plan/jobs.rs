@@ -4,7 +4,7 @@ use super::{BATCH_SIZE, Draft, Observations};
 use crate::{
     State,
     command::{Command, JobCommand},
-    rules::report::{Reason, Waiting},
+    rules::report::Reason,
     rules::{sleep, timers},
 };
 
@@ -12,13 +12,10 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
     let (mut placed, mut expired) = (Vec::new(), Vec::new());
     let mut placer = None;
     for job in state.jobs.active() {
-        match job.deadline(state) {
-            Some((at, _)) if at <= draft.now => {
-                expired.push(job.id);
-                continue;
-            }
-            Some((at, _)) => draft.wake(at),
-            None => {}
+        let deadline = job.deadline(state);
+        if deadline.is_some_and(|(at, _)| draft.has_come(at)) {
+            expired.push(job.id);
+            continue;
         }
         // A job waits until the databases and caches that it needs are ready. A job of a timer also
         // waits while the earlier run that it replaces is stopping.
@@ -34,15 +31,13 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
         let placer = placer.get_or_insert_with(|| observations.placer(state, draft.now));
         match placer.place_job(job) {
             Ok(node) => placed.push((job.id, node)),
-            Err(refusals) => draft.waiting.push(Waiting {
-                environment: Some(job.spec.environment.clone()),
-                release: Some(job.release.clone()),
-                since: job.created,
-                reason: Reason::NoNodeForJob {
+            Err(refusals) => {
+                let reason = Reason::NoNodeForJob {
                     job: job.name(),
                     refusals,
-                },
-            }),
+                };
+                draft.wait(&job.release_key(), job.created, reason);
+            }
         }
     }
     let expire = expired

@@ -25,12 +25,8 @@ struct Shortage {
 
 pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft) {
     for (id, kept) in &state.kept_volumes {
-        match kept.expires(state) {
-            Some(at) if at <= draft.now => {
-                draft.commands.push(Command::Kept(KeptCommand::Expire(*id)));
-            }
-            Some(at) => draft.wake(at),
-            None => {}
+        if kept.expires(state).is_some_and(|at| draft.has_come(at)) {
+            draft.commands.push(Command::Kept(KeptCommand::Expire(*id)));
         }
     }
     if state.snapshots.values().any(|snapshot| snapshot.is_kept()) {

@@ -69,12 +69,11 @@ fn load_result(
             reason: failure(service, slot),
         });
     }
-    if deadline <= draft.now {
+    if draft.has_come(deadline) {
         let waited = draft.now.since(loaded.since);
         let reason = timeout_reason(loaded, progress.healthy, progress.wanted, waited);
         return Some(LoadResult::Failed { reason });
     }
-    draft.wake(deadline);
     starting::report(state, key, loaded, draft);
     None
 }

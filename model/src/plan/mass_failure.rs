@@ -7,7 +7,7 @@ use super::Draft;
 use crate::{
     State, Time,
     rules::mass_failure::{MassFailure, PLACEMENT_INTERVAL, recent},
-    rules::report::{Reason, Waiting},
+    rules::report::Reason,
 };
 
 /// Limits how many frontends one run of the planner places on nodes during a mass failure.
@@ -52,14 +52,10 @@ impl Throttle {
                 .unwrap_or(self.failure.until)
                 .min(self.failure.until),
         );
-        draft.waiting.push(Waiting {
-            environment: None,
-            release: None,
-            since: self.failure.since(),
-            reason: Reason::MassFailure {
-                failure: self.failure,
-                held_back: self.held_back,
-            },
-        });
+        let reason = Reason::MassFailure {
+            failure: self.failure,
+            held_back: self.held_back,
+        };
+        draft.wait_in(None, self.failure.since(), reason);
     }
 }

@@ -11,7 +11,7 @@ use crate::{
     data::moves::{Move, PAUSE_DEADLINE, Phase},
     process::health::START_ATTEMPTS,
     rules::moves::{self, MAX_DELAY},
-    rules::report::{Reason, Waiting},
+    rules::report::Reason,
     state::Group,
     time::Millis,
 };
@@ -65,12 +65,8 @@ pub(super) fn plan(
         }));
         let percent = observations.copied_percent.get(&it.id).copied();
         let what = moves::describe(state, it, percent, draft.now);
-        draft.waiting.push(Waiting {
-            environment: Some(it.environment.clone()),
-            release: None,
-            since: it.since,
-            reason: Reason::Move { id: it.id, what },
-        });
+        let reason = Reason::Move { id: it.id, what };
+        draft.wait_in(Some(&it.environment), it.since, reason);
     }
 }
 

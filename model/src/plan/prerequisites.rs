@@ -30,13 +30,12 @@ pub(super) fn readiness(
         _ => return of_resources,
     };
     let job = job.map(|job| job.name()).unwrap_or_default();
-    if deadline <= draft.now {
+    if draft.has_come(deadline) {
         let waited = draft.now.since(loaded.since);
         return Readiness::Failed(format!(
             "the release command has not ended after {waited}; fleet ps stop {job} stops it"
         ));
     }
-    draft.wake(deadline);
     draft.wait(key, loaded.since, Reason::ReleaseCommand { job });
     Readiness::Waiting
 }

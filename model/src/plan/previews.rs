@@ -6,13 +6,11 @@ use crate::{Command, State, command::PreviewCommand, rules::previews};
 pub(super) fn plan(state: &State, draft: &mut Draft) {
     for environment in state.unsettled_environments() {
         let key = &environment.key;
-        match previews::end(state, environment) {
-            Some((at, _)) if at <= draft.now => draft.commands.push(Command::Preview(
-                key.app.clone(),
-                PreviewCommand::Expire(key.name.clone()).into(),
-            )),
-            Some((at, _)) => draft.wake(at),
-            None => {}
+        if previews::end(state, environment).is_some_and(|(at, _)| draft.has_come(at)) {
+            let expire = PreviewCommand::Expire(key.name.clone()).into();
+            draft
+                .commands
+                .push(Command::Preview(key.app.clone(), expire));
         }
     }
     for app in state.apps_with_previews() {

@@ -156,7 +156,7 @@ fn plan_rolling_update(
     {
         return Some(Advance::Replaced);
     }
-    if rollout.deadline <= draft.now {
+    if draft.has_come(rollout.deadline) {
         // Old frontends that are slow to stop are no reason for a rollback.
         if rolling::replaced(state, rollout) {
             return Some(Advance::Replaced);
@@ -165,7 +165,6 @@ fn plan_rolling_update(
         let waited = draft.now.since(rollout.started);
         return revert(loading::timeout_reason(loaded, healthy, wanted, waited));
     }
-    draft.wake(rollout.deadline);
     report_progress(state, rollout, draft);
     starting::report(state, &incoming, loaded, draft);
     (!rolling::step(state, rollout).is_empty()).then_some(Advance::RollingStep)
@@ -240,7 +239,7 @@ fn await_canary(
     if healthy == wanted {
         return Some(Advance::Canary(CanaryStep::Shift));
     }
-    if rollout.deadline <= draft.now {
+    if draft.has_come(rollout.deadline) {
         return revert(loading::timeout_reason(
             loaded,
             healthy,
@@ -248,7 +247,6 @@ fn await_canary(
             draft.now.since(rollout.started),
         ));
     }
-    draft.wake(rollout.deadline);
     starting::report(state, &rollout.incoming_key()?, loaded, draft);
     None
 }
@@ -288,8 +286,7 @@ fn plan_guard_period(
     {
         return revert(failure_reason);
     }
-    if draft.now < until {
-        draft.wake(until);
+    if !draft.has_come(until) {
         let remaining = until.since(draft.now);
         wait(rollout, Reason::Guarding { remaining }, draft);
         // Continue the rolling update: standby frontends must stop when the new release scales up.
@@ -310,10 +307,9 @@ fn plan_rollback(
     draft: &mut Draft,
 ) -> Option<Advance> {
     // The old release may be broken too, so the rollback ends by the deadline in any case.
-    if is_replacement_done(state, rollout, ingresses) || rollout.deadline <= draft.now {
+    if is_replacement_done(state, rollout, ingresses) || draft.has_come(rollout.deadline) {
         return Some(Advance::Reverted);
     }
-    draft.wake(rollout.deadline);
     let (healthy, wanted) = rolling::progress(state, rollout);
     let cause = reason.lines().next().unwrap_or_default().to_owned();
     let wait_reason = Reason::Reverting {

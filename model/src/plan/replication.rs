@@ -3,7 +3,7 @@
 //! The timeouts here affect only availability. Safety follows from the order of the modes
 //! (docs/adr/0028-standby.md).
 
-use super::{Draft, Observations};
+use super::{Draft, Observations, displacement};
 use crate::{
     CauseKind, State, Time,
     cluster::node::{Lease, Node},
@@ -379,19 +379,9 @@ impl Planner<'_> {
             return None;
         }
         let mut placer = self.observations.placer(self.state, self.draft.now);
-        placer
-            .place_instance(self.resource, Member::Standby)
-            .inspect_err(|it| {
-                super::displacement::for_resource(
-                    self.state,
-                    self.resource,
-                    Member::Standby,
-                    it,
-                    self.draft,
-                )
-            })
-            .ok()
-            .map(Step::PlaceStandby)
+        let (state, resource) = (self.state, self.resource);
+        let node = displacement::place(state, &mut placer, resource, Member::Standby, self.draft);
+        node.ok().map(Step::PlaceStandby)
     }
 
     /// Each promotion raises the timeline. If neither server is writable on the newest one, a third

@@ -1,6 +1,6 @@
 //! Keeps one process running for each resource, and reports those that are not ready.
 
-use super::{Draft, Observations, replication};
+use super::{Draft, Observations, displacement, replication};
 use crate::{
     State, Time,
     app::environment::{Loaded, LoadedStatus},
@@ -11,7 +11,7 @@ use crate::{
     placement::Placer,
     process::replication::{Member, Mode},
     rules::conversion::password,
-    rules::report::{Reason, Waiting},
+    rules::report::Reason,
     state::{dependencies::Dependencies, resource_status::Status},
 };
 
@@ -63,27 +63,20 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
             Some(process) => must_leave(state, resource, process, new_placer)
                 .then_some(ResourceCommand::Evict { expected_revision }),
             None if !may_start(state, resource, draft) => None,
-            None => match placer
-                .get_or_insert_with(new_placer)
-                .place_instance(resource, Member::Primary)
-            {
-                Ok(node) => Some(ResourceCommand::Place {
-                    node,
-                    expected_revision,
-                }),
-                Err(refusals) => {
-                    super::displacement::for_resource(
-                        state,
-                        resource,
-                        Member::Primary,
-                        &refusals,
-                        draft,
-                    );
-                    let resource = resource.key.name.clone();
-                    reason = Some(Reason::NoNodeForResource { resource, refusals });
-                    None
+            None => {
+                let placer = placer.get_or_insert_with(new_placer);
+                match displacement::place(state, placer, resource, Member::Primary, draft) {
+                    Ok(node) => Some(ResourceCommand::Place {
+                        node,
+                        expected_revision,
+                    }),
+                    Err(refusals) => {
+                        let resource = resource.key.name.clone();
+                        reason = Some(Reason::NoNodeForResource { resource, refusals });
+                        None
+                    }
                 }
-            },
+            }
         };
         let command = command.map(|command| Command::Resource(resource.key.clone(), command));
         draft.commands.extend(command);
@@ -92,12 +85,8 @@ pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft
         }
         if let Some(reason) = reason.or_else(|| not_ready(state, resource, now)) {
             let process = resource.primary.process.as_ref();
-            draft.waiting.push(Waiting {
-                environment: Some(resource.key.environment.clone()),
-                release: None,
-                since: process.map_or(resource.created, |process| process.observed.since),
-                reason,
-            });
+            let since = process.map_or(resource.created, |process| process.observed.since);
+            draft.wait_in(Some(&resource.key.environment), since, reason);
         }
     }
 }
@@ -121,15 +110,9 @@ fn must_leave<'a>(
 /// Whether a resource may start: the backoff after its last failure is over, it has its password,
 /// the node with its data is neither lost nor removed, and no move has paused it.
 fn may_start(state: &State, resource: &Resource, draft: &mut Draft) -> bool {
-    if let Some(until) = resource
-        .primary
-        .backs_off_until()
-        .filter(|until| *until > draft.now)
-    {
-        draft.wake(until);
-        return false;
-    }
-    !resource.needs_password()
+    let backoff_end = resource.primary.backs_off_until();
+    backoff_end.is_none_or(|end| draft.has_come(end))
+        && !resource.needs_password()
         && resource.outage(state).is_none()
         && !state.move_blocks_resource(&resource.key)
 }
@@ -213,8 +196,7 @@ pub(super) fn readiness(
     let Some(first) = awaited().next() else {
         return Readiness::Ready;
     };
-    if draft.now < deadline {
-        draft.wake(deadline);
+    if !draft.has_come(deadline) {
         return Readiness::Waiting;
     }
     let waiting = draft.waiting.iter().find(|waiting| {

@@ -75,7 +75,7 @@ fn warming(state: &State, rollout: &Rollout, draft: &mut Draft) -> Option<Advanc
     if progress.is_warm() {
         return Some(Advance::Switch);
     }
-    if rollout.deadline <= draft.now {
+    if draft.has_come(rollout.deadline) {
         return Some(Advance::Fail {
             reason: format!(
                 "{} of {} frontends were healthy after {}",
@@ -85,7 +85,6 @@ fn warming(state: &State, rollout: &Rollout, draft: &mut Draft) -> Option<Advanc
             ),
         });
     }
-    draft.wake(rollout.deadline);
     let reason = Reason::Warming {
         healthy: progress.healthy,
         wanted: progress.wanted,
@@ -137,10 +136,9 @@ fn draining(
     // not yet reported to a new leader.
     let unconfirmed = ingresses.unconfirmed(route_version);
     let in_flight = ingresses.in_flight_before(&rollout.environment, route_version);
-    if until <= draft.now || unconfirmed.is_empty() && !in_flight {
+    if unconfirmed.is_empty() && !in_flight || draft.has_come(until) {
         return Some(Advance::Drained);
     }
-    draft.wake(until);
     let reason = if unconfirmed.is_empty() {
         Reason::InFlight {
             frontends: outgoing_frontend_count(state, rollout),

@@ -44,10 +44,10 @@ pub(super) fn plan(
         if let Ok(autoscaled) =
             AutoscaledService::of(state, observations, ingresses, &key, service, draft.now)
         {
-            let decision = room.limit(state, &key, service, autoscaled.decide());
+            let decision = room.limit(state, &key, service, autoscaled.decision);
             if autoscaled.history.should_record(&decision) {
                 items.push(Rescale {
-                    loaded: autoscaled.key,
+                    loaded: key,
                     service: service.clone(),
                     decision,
                 });
@@ -82,8 +82,6 @@ fn release_to_scale(state: &State, loaded: &LoadedKey) -> LoadedKey {
         .rollouts
         .get(&loaded.environment)
         .filter(|rollout| rollout.shrinking_release() == Some(&loaded.release));
-    let keys = promotion.map(|promotion| [promotion.incoming_key(), promotion.outgoing_key()]);
-    let mut keys = keys.into_iter().flatten().flatten();
-    keys.find(|key| key != loaded)
-        .unwrap_or_else(|| loaded.clone())
+    let other = promotion.and_then(|promotion| autoscaled_service::other_key(promotion, loaded));
+    other.unwrap_or_else(|| loaded.clone())
 }

@@ -162,9 +162,8 @@ pub(super) fn plan(
                 draft.commands.push(Command::Wake(key.clone()));
             }
         } else if let Some(end) = end_of_wake_up(state, environment) {
-            match end <= draft.now {
-                true => draft.commands.push(Command::Wake(key.clone())),
-                false => draft.wake(end),
+            if draft.has_come(end) {
+                draft.commands.push(Command::Wake(key.clone()));
             }
         } else if environment.preview.is_some()
             || has_minimum_0 && !sleepers(state, environment).is_empty()
@@ -183,9 +182,8 @@ pub(super) fn plan(
                 .max(sleep.since)
                 .max(ingresses.all_reported_at())
                 .plus(environment.settings.idle_time());
-            if draft.now < due {
-                draft.wake(due);
-            } else if knows_all_requests
+            if draft.has_come(due)
+                && knows_all_requests
                 && !ingresses.is_holding(key)
                 && !state.is_working(key)
                 && !is_starting(state, environment, draft.now)

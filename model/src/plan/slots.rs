@@ -403,10 +403,9 @@ fn backoff_ended(
         return true;
     };
     let until = failure.at.plus(back_off(history.failures));
-    if until <= draft.now {
+    if draft.has_come(until) {
         return true;
     }
-    draft.wake(until);
     let reason = Reason::BackOff {
         service: service.clone(),
         slot,

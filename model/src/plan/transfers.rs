@@ -15,11 +15,7 @@ use crate::{
     },
     ids::{Digest, FrontendId, NodeId, VolumeId},
     process::health::START_ATTEMPTS,
-    rules::{
-        copies,
-        report::{Reason, Waiting},
-        restores,
-    },
+    rules::{copies, report::Reason, restores},
     time::Millis,
 };
 
@@ -118,23 +114,16 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
             Err(Blocked::Starting(what)) => (what, START_DEADLINE),
             Ok(task) => (describe(state, work, &task), COPY_DEADLINE),
         };
-        let deadline = transfer.since.plus(limit);
-        if deadline <= draft.now {
+        if draft.has_come(transfer.since.plus(limit)) {
             let reason = format!("waited {} for {what}", limit.rounded());
             draft.commands.push(failure(work, transfer, reason));
             continue;
         }
-        draft.wake(deadline);
         if is_initial(state, work) {
             // No user has asked for it, and nothing waits for it.
             continue;
         }
-        draft.waiting.push(Waiting {
-            environment: Some(key.clone()),
-            release: None,
-            since: transfer.since,
-            reason: Reason::Snapshot { what },
-        });
+        draft.wait_in(Some(key), transfer.since, Reason::Snapshot { what });
     }
 }
 

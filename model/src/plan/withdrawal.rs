@@ -13,7 +13,7 @@ use crate::{
     ids::EnvironmentKey,
     placement,
     process::frontend::{Desired, Frontend, LONG_GRACE, Phase, SLOW_STOP},
-    rules::report::{NodeName, Reason, Waiting},
+    rules::report::{NodeName, Reason},
     time::Millis,
 };
 
@@ -132,8 +132,7 @@ fn stop_or_wait(
     } else {
         draft.now
     };
-    if draft.now < idle_from {
-        draft.wake(idle_from);
+    if !draft.has_come(idle_from) {
         let remaining = idle_from.since(draft.now);
         return Some(Reason::InFlight {
             frontends: 1,
@@ -210,35 +209,28 @@ impl WaitSummary {
     }
 
     fn report(self, environment: &EnvironmentKey, draft: &mut Draft) {
-        let mut reasons = Vec::new();
+        let since = self.since.unwrap_or_default();
+        let mut wait = |reason| draft.wait_in(Some(environment), since, reason);
         if let Some((route_version, nodes)) = self.unconfirmed {
-            reasons.push(Reason::Unconfirmed {
+            wait(Reason::Unconfirmed {
                 route_version,
                 nodes: nodes.into_iter().collect(),
             });
         }
         if self.silent.0 > 0 {
             let nodes = self.silent.1.into_iter().collect();
-            reasons.push(Reason::SilentIngress {
+            wait(Reason::SilentIngress {
                 nodes,
                 held: self.silent.0,
             });
         }
         if self.in_flight.0 > 0 {
             let (frontends, remaining) = self.in_flight;
-            reasons.push(Reason::InFlight {
+            wait(Reason::InFlight {
                 frontends,
                 remaining,
             });
         }
-        draft
-            .waiting
-            .extend(reasons.into_iter().map(|reason| Waiting {
-                environment: Some(environment.clone()),
-                release: None,
-                since: self.since.unwrap_or_default(),
-                reason,
-            }));
     }
 }
 

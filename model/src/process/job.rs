@@ -315,10 +315,6 @@ impl Jobs {
     }
 
     pub(crate) fn remove_history(&mut self, key: &EnvironmentKey) {
-        for job in self.ended.clone().values() {
-            if job.spec.environment == *key {
-                self.ended.remove(&job.id);
-            }
-        }
+        crate::maps::retain(&mut self.ended, |_, job| job.spec.environment != *key);
     }
 }

@@ -189,7 +189,6 @@ impl<'a> Server<'a> {
             memory: memory.map(|it| (it >> 20).to_string()).unwrap_or_default(),
             ..ResourceSpec::default()
         };
-
         let definition = Definition::with_image(self.build, resource, &spec, self.entry())?;
         let definition = definition.ok_or_else(|| Rejection::stale("the image"))?;
         Ok((spec, definition.examined(state)))

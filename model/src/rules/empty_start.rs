@@ -70,7 +70,6 @@ fn predecessors<'a>(state: &'a State, key: &'a EnvironmentKey) -> Vec<Declaratio
         let id = state.environments.get(key)?.active.as_ref()?;
         state.releases.get(id)
     };
-
     let declarations = |release: &'a Release| {
         let manifest = &state.builds.get(release.build.as_ref()?)?.manifest;
         let variables = &release.variables;

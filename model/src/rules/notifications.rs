@@ -101,14 +101,10 @@ fn of_event(
     if !channel.scope.includes(&scope) && !is_of_app || is_redundant(state, channel, event) {
         return None;
     }
-    let subject = match event.type_name.as_str() {
-        "job.failed" => event.fields.get("timer").filter(|name| !name.is_empty())?,
-        _ => &event.subject,
-    };
     let occurrence = OpenProblem {
         event_type: event.type_name.clone(),
         scope,
-        subject: subject.clone(),
+        subject: event.subject.clone(),
         sequence: event.sequence,
         at: event.at,
         reported: event.at,

@@ -7,6 +7,7 @@ use derive_more::Display;
 use crate::manifest::Condition;
 use crate::{
     Cause, Time,
+    cluster::node::Node,
     ids::{EnvironmentKey, MoveId, NodeId, ReleaseId, ResourceName, ServiceName},
     process::health::Times,
     rules::mass_failure::MassFailure,
@@ -185,6 +186,15 @@ pub enum Reason {
 pub struct NodeName {
     pub id: NodeId,
     pub name: String,
+}
+
+impl From<&Node> for NodeName {
+    fn from(node: &Node) -> Self {
+        Self {
+            id: node.id,
+            name: node.name.clone(),
+        }
+    }
 }
 
 /// The number of nodes that a placement filter rejected, and the reason.

@@ -259,7 +259,6 @@ fn select<'a>(
     matches_request: impl Fn(&Frontend) -> bool,
 ) -> Option<Process<'a>> {
     let active = state.environments.get(key)?.active.as_ref();
-
     // If a release is active, frontends of releases that are only loaded are not selected.
     let serving = state.loaded_in(key).filter(|(loaded, _)| {
         active.is_none_or(|active| *active == loaded.release)

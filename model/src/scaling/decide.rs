@@ -36,7 +36,8 @@ pub struct DecisionInput<'a> {
     pub frontends: Coverage,
     /// How complete the traffic reports of the ingresses are.
     pub ingresses: Coverage,
-    pub blockers: Blockers,
+    /// It applies regardless of the load.
+    pub blocker: Option<ScaleDownBlocker>,
     /// Whether any node has CPU left for further frontends.
     pub has_spare_cpu: bool,
     pub now: Time,
@@ -65,12 +66,6 @@ pub struct Coverage {
     pub first: Option<Time>,
     /// The time since which no report is missing.
     pub complete_since: Option<Time>,
-}
-
-/// Conditions that prevent scaling down regardless of the load.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Blockers {
-    pub shrink: Option<ScaleDownBlocker>,
 }
 
 /// A condition that prevents scaling down.
@@ -157,7 +152,7 @@ impl DecisionInput<'_> {
         if to >= self.desired {
             return self.hold(Hold::Steady, readings);
         }
-        if let Some(blocker) = self.blockers.shrink {
+        if let Some(blocker) = self.blocker {
             return self.hold(blocker.hold(self.now), readings);
         }
         if self.signals.over(Target::SLOW_WINDOW, self.now).waiting_ms > 0 {

@@ -19,6 +19,7 @@ use super::{ServiceSignals, Totals, window::CONNECT_TIME};
 use crate::{
     State, Time,
     ids::{FrontendId, LoadedKey, NodeId, ServiceName},
+    maps::retain,
     time::Millis,
 };
 
@@ -311,33 +312,21 @@ impl Signals {
     /// Removes frontends that no longer exist, the ingress processes of removed nodes, and services
     /// that are no longer autoscaled.
     pub fn forget(&mut self, state: &State) {
-        let is_gone = |(loaded, service): &ServiceKey| !state.is_autoscaled(loaded, service);
-        let services: Vec<ServiceKey> = self
-            .numbers
-            .keys()
-            .filter(|key| is_gone(key))
-            .cloned()
-            .collect();
-        for service in services {
-            if let Some(number) = self.numbers.remove(&service) {
-                self.services.remove(&number);
-                self.updated.remove(&number);
-                self.to_evaluate.remove(&number);
+        for (key @ (loaded, service), number) in &self.numbers.clone() {
+            if !state.is_autoscaled(loaded, service) {
+                self.numbers.remove(key);
+                self.services.remove(number);
+                self.updated.remove(number);
+                self.to_evaluate.remove(number);
             }
         }
         // A service gets a new number when it is autoscaled again, so its samples must go too.
-        for (id, sample) in &self.frontends.clone() {
-            if !state.frontends.contains_key(id) || !self.services.contains_key(&sample.service) {
-                self.frontends.remove(id);
-            }
-        }
-        let nodes: Vec<(NodeId, u64)> = self.ingresses.keys().copied().collect();
-        for process in nodes
-            .into_iter()
-            .filter(|(node, _)| !state.nodes.contains_key(node))
-        {
-            self.ingresses.remove(&process);
-        }
+        retain(&mut self.frontends, |id, sample| {
+            state.frontends.contains_key(id) && self.services.contains_key(&sample.service)
+        });
+        retain(&mut self.ingresses, |(node, _), _| {
+            state.nodes.contains_key(node)
+        });
     }
 
     /// Removes an ingress process that has ended.

@@ -97,18 +97,9 @@ impl Totals {
             let share = u128::from(amount) * u128::from(part) / u128::from(whole.max(1));
             u64::try_from(share).unwrap_or(u64::MAX)
         };
-        Self {
-            reported_ms: share(self.reported_ms),
-            cpu_usec: share(self.cpu_usec),
-            memory_kib_ms: share(self.memory_kib_ms),
-            requests: share(self.requests),
-            errors: share(self.errors),
-            in_flight_ms: share(self.in_flight_ms),
-            waiting_ms: share(self.waiting_ms),
-            external_ms: share(self.external_ms),
-            responses: share(self.responses),
-            latency_buckets: share(self.latency_buckets),
-        }
+        let mut shares = Self::default();
+        shares.combine(self, |_, amount| share(amount));
+        shares
     }
 }
 

@@ -4,9 +4,7 @@
 use fleet_model::{
     Time,
     app::autoscaling::{Cause, Limits, Policy, ScalingHistory, Size, Step, Target},
-    scaling::{
-        Blockers, Coverage, DecisionInput, ScaleDownBlocker, ServiceSignals, Totals, decide,
-    },
+    scaling::{Coverage, DecisionInput, ScaleDownBlocker, ServiceSignals, Totals, decide},
     time::Millis,
 };
 use proptest::{collection::vec, option, prelude::*};
@@ -25,7 +23,7 @@ struct Input {
     /// How complete the reports about frontends are; `ingresses` is the same for ingresses.
     frontends: Coverage,
     ingresses: Coverage,
-    blockers: Blockers,
+    blocker: Option<ScaleDownBlocker>,
     now: Time,
 }
 
@@ -48,7 +46,7 @@ impl Input {
             signals: &signals,
             frontends: self.frontends,
             ingresses: self.ingresses,
-            blockers: self.blockers,
+            blocker: self.blocker,
             now: self.now,
         })
     }
@@ -188,13 +186,13 @@ fn input() -> impl Strategy<Value = Input> {
         Just(ScaleDownBlocker::Rollout),
         time_value().prop_map(|until| ScaleDownBlocker::Warm { until })
     ];
-    let blockers = option::weighted(0.2, blocker).prop_map(|shrink| Blockers { shrink });
+    let blocker = option::weighted(0.2, blocker);
     let coverage = || prop_oneof![coverage(), complete_coverage()];
     (
         (policy(), limits, size),
         (count(), count(), history),
         vec((time_value(), time_value(), totals()), 0..12),
-        (coverage(), coverage(), blockers),
+        (coverage(), coverage(), blocker),
         prop_oneof![4 => Just(Time(NOW)), 1 => time_value()],
     )
         .prop_map(
@@ -202,7 +200,7 @@ fn input() -> impl Strategy<Value = Input> {
                 (policy, bounds, size),
                 (desired, ready, history),
                 samples,
-                (frontends, ingresses, blockers),
+                (frontends, ingresses, blocker),
                 now,
             )| Input {
                 policy,
@@ -214,7 +212,7 @@ fn input() -> impl Strategy<Value = Input> {
                 samples,
                 frontends,
                 ingresses,
-                blockers,
+                blocker,
                 now,
             },
         )
@@ -249,7 +247,7 @@ proptest! {
         }
         prop_assert!(input.ready > 0);
         prop_assert!(decision.to >= 1, "autoscaling never scales to zero");
-        prop_assert_eq!(input.blockers.shrink, None);
+        prop_assert_eq!(input.blocker, None);
         let complete = |coverage: Coverage, expected_sources: u32, window: Millis| {
             let since = |time: Option<Time>| time.map(|time| input.now.since(time));
             coverage.fresh >= expected_sources && since(coverage.first).min(since(coverage.complete_since)) >= Some(window)

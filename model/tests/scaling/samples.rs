@@ -5,9 +5,7 @@ use fleet_model::{
     app::autoscaling::{Decision, Limits, Policy, ScalingHistory, Size, Target},
     ids::{FrontendId, LoadedKey, NodeId},
     process::frontend::{Desired, Frontend, Observed, Phase},
-    scaling::{
-        Blockers, Coverage, DecisionInput, FrontendUsage, ServiceSignals, Signals, Totals, decide,
-    },
+    scaling::{Coverage, DecisionInput, FrontendUsage, ServiceSignals, Signals, Totals, decide},
     time::Millis,
 };
 
@@ -230,7 +228,7 @@ fn decision_with(
         signals,
         frontends: Coverage { fresh, ..all },
         ingresses: all,
-        blockers: Blockers::default(),
+        blocker: None,
         now: second(60),
     })
 }

@@ -6,8 +6,7 @@
 //! autoscaled release. Time is in milliseconds and starts at a fixed date, because a real leader
 //! never starts at time zero.
 //!
-//! [`Coverage`] describes how complete the reports are, and [`Blockers`] are conditions that block
-//! scaling regardless of the load.
+//! [`Coverage`] describes how complete the reports are.
 
 use std::sync::Arc;
 
@@ -22,8 +21,8 @@ use fleet_model::{
     manifest::{Manifest, Service, Variables},
     process::frontend::{Desired, Frontend, Observed, Phase},
     scaling::{
-        Blockers, Coverage, DecisionInput, FrontendTraffic, FrontendUsage, Mode, ServiceSignals,
-        Signals, decide,
+        Coverage, DecisionInput, FrontendTraffic, FrontendUsage, Mode, ServiceSignals, Signals,
+        decide,
     },
 };
 
@@ -184,7 +183,7 @@ impl Autoscaler for Fleet {
             signals,
             frontends: self.frontend_coverage(view, signals),
             ingresses: self.ingress_coverage(now),
-            blockers: Blockers::default(),
+            blocker: None,
             now,
         });
         let to = decision.to;

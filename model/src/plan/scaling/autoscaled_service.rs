@@ -1,4 +1,5 @@
-//! Builds the [`DecisionInput`] of a service from the state and the leader's observations.
+//! Decides the count of a service, with a [`DecisionInput`] from the state and the leader's
+//! observations.
 
 use std::borrow::Cow;
 
@@ -13,8 +14,8 @@ use crate::{
     ids::{LoadedKey, NodeId, ServiceName},
     plan::{Observations, ingress::Ingresses},
     scaling::{
-        Blockers, Coverage, DecisionInput, MAX_SAMPLE_AGE, Mode, RECENT, ScaleDownBlocker,
-        ServiceSignals, decide,
+        Coverage, DecisionInput, MAX_SAMPLE_AGE, Mode, RECENT, ScaleDownBlocker, ServiceSignals,
+        decide,
     },
     state::Group,
     time::Millis,
@@ -32,25 +33,12 @@ const BUSY_PERCENT: u64 = 75;
 /// the promotion's target.
 #[derive(Clone, Debug)]
 pub(crate) struct AutoscaledService<'a> {
-    /// The release to scale. During a promotion, it is the one that is taking over.
-    pub key: LoadedKey,
+    pub decision: Decision,
     pub history: &'a ScalingHistory,
-    policy: Policy,
-    mode: Mode,
-    bounds: Limits,
-    /// The CPU and memory that count as 100 % of a frontend.
-    size: Size,
-    desired: u32,
-    ready: u32,
-    last_ready: Option<Time>,
-    signals: Cow<'a, ServiceSignals>,
     /// How complete the usage reports of the frontends are.
     pub frontends: Coverage,
     /// How complete the traffic reports of the ingresses are.
     pub ingresses: Coverage,
-    blockers: Blockers,
-    has_spare_cpu: bool,
-    now: Time,
 }
 
 /// Why a service is not autoscaled.
@@ -79,7 +67,8 @@ pub(crate) enum SkipReason {
 }
 
 impl<'a> AutoscaledService<'a> {
-    /// Collects the input for a service, or returns why it is not autoscaled.
+    /// Decides for a service, or returns why it is not autoscaled. During a promotion, `key` is the
+    /// release that is taking over.
     pub(crate) fn of(
         state: &'a State,
         observations: &'a Observations,
@@ -161,8 +150,7 @@ impl<'a> AutoscaledService<'a> {
             .flatten()
             .filter(|_| has_grown)
             .flat_map(|it| it.ready());
-        Ok(Self {
-            key: key.clone(),
+        let input = DecisionInput {
             history,
             policy,
             mode: mode(state, key, loaded, service, &policy),
@@ -181,29 +169,16 @@ impl<'a> AutoscaledService<'a> {
             ready: groups.iter().flatten().map(|group| group.healthy()).sum(),
             frontends: usage_coverage(state, observations, &groups, &signals, now),
             ingresses: traffic_coverage(observations, ingresses, now),
-            signals,
-            blockers: blockers(loaded, history, rollout, &policy, now),
+            signals: &signals,
+            blocker: blocker(loaded, history, rollout, &policy, now),
             has_spare_cpu: has_spare_cpu(state, observations),
             now,
-        })
-    }
-
-    pub(crate) fn decide(&self) -> Decision {
-        decide(&DecisionInput {
-            policy: self.policy,
-            mode: self.mode,
-            last_ready: self.last_ready,
-            bounds: self.bounds,
-            size: self.size,
-            desired: self.desired,
-            ready: self.ready,
-            history: self.history,
-            signals: &self.signals,
-            frontends: self.frontends,
-            ingresses: self.ingresses,
-            blockers: self.blockers,
-            has_spare_cpu: self.has_spare_cpu,
-            now: self.now,
+        };
+        Ok(Self {
+            decision: decide(&input),
+            history,
+            frontends: input.frontends,
+            ingresses: input.ingresses,
         })
     }
 }
@@ -240,25 +215,23 @@ fn check_status(loaded: &Loaded) -> Result<(), SkipReason> {
     }
 }
 
-fn other_key(promotion: &Rollout, key: &LoadedKey) -> Option<LoadedKey> {
+pub(super) fn other_key(promotion: &Rollout, key: &LoadedKey) -> Option<LoadedKey> {
     let keys = [promotion.incoming_key(), promotion.outgoing_key()];
     keys.into_iter().flatten().find(|other| other != key)
 }
 
-/// Returns the conditions that currently prevent scaling down.
-fn blockers(
+/// Returns the condition that currently prevents scaling down.
+fn blocker(
     loaded: &Loaded,
     history: &ScalingHistory,
     rollout: Option<&Rollout>,
     policy: &Policy,
     now: Time,
-) -> Blockers {
+) -> Option<ScaleDownBlocker> {
     if rollout.is_some() {
-        return Blockers {
-            shrink: Some(ScaleDownBlocker::Rollout),
-        };
+        return Some(ScaleDownBlocker::Rollout);
     }
-    let blocker = if loaded.status == LoadedStatus::Active {
+    if loaded.status == LoadedStatus::Active {
         // Before this release became active, another one got some or all of the traffic, so the
         // metrics from that time are too low.
         let until = loaded.since.plus(policy.lookback());
@@ -269,8 +242,7 @@ fn blockers(
             .map_or(loaded.since, |set| set.max(loaded.since));
         let until = count_set_at.plus(KEEP_WARM);
         (until > now).then_some(ScaleDownBlocker::Warm { until })
-    };
-    Blockers { shrink: blocker }
+    }
 }
 
 /// Whether a worker that can take frontends has CPU left, or has not reported its use.

@@ -97,11 +97,12 @@ pub fn explain(
     let signals = observations.signals.of(loaded, service).unwrap_or(&empty);
     let ingresses = Ingresses::of(state, observations, now);
     let autoscaled = AutoscaledService::of(state, observations, &ingresses, loaded, service, now);
-    let decision = autoscaled.as_ref().ok().map(AutoscaledService::decide);
-    let mut next = match (&autoscaled, &decision) {
-        (Err(why), _) => why.to_string(),
-        (_, Some(decision)) => crate::app::autoscaling::next(decision),
-        (Ok(_), None) => String::new(),
+    let (decision, mut next) = match &autoscaled {
+        Ok(AutoscaledService { decision, .. }) => (
+            Some(decision.clone()),
+            crate::app::autoscaling::next(decision),
+        ),
+        Err(why) => (None, why.to_string()),
     };
     let cause = decision.as_ref().map(|it| it.cause);
     if let Some(Cause::Held(Hold::LimitElsewhere { .. })) = cause {

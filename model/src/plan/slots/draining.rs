@@ -16,7 +16,7 @@ use crate::{
         mirrors,
     },
     process::frontend::{Desired, Frontend},
-    rules::report::{Reason, Waiting},
+    rules::report::Reason,
     time::Millis,
 };
 
@@ -143,15 +143,11 @@ pub(super) fn stop_singleton(
     for frontend in occupants.iter().filter(drained) {
         let remaining = drain::describe(state, frontend);
         if let WaitReason::Stuck { .. } = remaining.reason {
-            draft.waiting.push(Waiting {
-                environment: Some(remaining.environment),
-                release: Some(reconciler.key.release.clone()),
-                since: frontend.desired_since,
-                reason: Reason::Stuck {
-                    frontend: remaining.name,
-                    why: remaining.reason.to_string(),
-                },
-            });
+            let reason = Reason::Stuck {
+                frontend: remaining.name,
+                why: remaining.reason.to_string(),
+            };
+            draft.wait(reconciler.key, frontend.desired_since, reason);
         } else {
             shut_down(
                 frontend,

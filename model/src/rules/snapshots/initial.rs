@@ -26,7 +26,6 @@ pub(crate) fn is_due(state: &State, environment: &Environment, now: Time) -> boo
     let key = &environment.key;
     let history = state.snapshot_histories.get(key);
     let retry_at = history.and_then(|history| history.initial_retry_at);
-
     let mut loaded = state.loaded_in(key);
     !state.replays(Old::NO_INITIAL_SNAPSHOTS)
         && environment.settings.snapshots.enabled

@@ -176,7 +176,7 @@ impl<'a> Service<'a> {
     }
 
     fn is_rolling(&self) -> bool {
-        self.input.blockers.shrink == Some(ScaleDownBlocker::Rollout)
+        self.input.blocker == Some(ScaleDownBlocker::Rollout)
     }
 
     fn begin_trial(&self, usual: Decision, queue: Flow) -> Decision {
@@ -356,7 +356,7 @@ impl<'a> Service<'a> {
         let to = count
             .max(cpu.map_or(0, |it| it.desired))
             .max(input.lowest());
-        (to < input.desired && input.blockers.shrink != Some(ScaleDownBlocker::Rollout))
+        (to < input.desired && input.blocker != Some(ScaleDownBlocker::Rollout))
             .then(|| input.decision(to, Cause::DidNotHelp, usual.readings.clone()))
     }
 

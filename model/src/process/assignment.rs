@@ -43,8 +43,7 @@ pub struct Assignment {
     pub app: String,
     #[wire(3)]
     pub environment: String,
-    /// Separates its logs from those of a deleted environment with the same name. 0 if the leader
-    /// runs version 0.1.0.
+    /// Separates its logs from those of a deleted environment with the same name.
     #[wire(1020)]
     pub environment_created_unix_ms: u64,
     /// The name under which its logs are stored. If empty, the name of the service is used.

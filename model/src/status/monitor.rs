@@ -47,9 +47,7 @@ pub struct View {
 pub struct Monitor {
     /// The latest report of each process, with its time of arrival.
     reports: BTreeMap<(NodeId, Source), (Report, Millis)>,
-    /// The nodes whose agent has sent a report. Only these can be reported as silent, because
-    /// version 0.1.0 sends no reports.
-    agents: BTreeSet<NodeId>,
+
     progress: Progress,
     /// The age of each condition, and when it was last seen.
     ages: BTreeMap<(Option<NodeId>, ProblemKind), (Millis, Millis)>,
@@ -57,9 +55,6 @@ pub struct Monitor {
 
 impl Monitor {
     pub fn receive(&mut self, node: NodeId, source: Source, report: Report, now: Millis) {
-        if source == Source::Agent {
-            self.agents.insert(node);
-        }
         self.reports.insert((node, source), (report, now));
     }
 
@@ -227,7 +222,7 @@ impl Monitor {
             });
         }
         let silent = self.report(node.id, Source::Agent, now).is_none();
-        (silent && self.agents.contains(&node.id)).then(|| lost("its agent sends no reports"))
+        silent.then(|| lost("its agent sends no reports"))
     }
 
     fn disk(&self, node: NodeId, now: Millis) -> Option<Problem> {

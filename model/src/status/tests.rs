@@ -265,6 +265,15 @@ fn lost_agents_and_ingresses_and_full_disks_are_problems() {
 }
 
 #[test]
+fn an_agent_that_stopped_before_the_monitor_started_is_lost() {
+    let mut cluster = Cluster::new(3);
+    cluster.node(3).roles = [Role::Control].into();
+    cluster.stop(3, Source::Agent);
+    assert_eq!(cluster.kinds(1), []);
+    assert_eq!(cluster.kinds(16), [(3, AgentLost)]);
+}
+
+#[test]
 fn a_report_expires_but_is_not_dropped_when_an_older_stream_ends() {
     let (mut monitor, id) = (Monitor::default(), NodeId(1));
     monitor.receive(id, Source::Agent, Report::default(), Millis(500));

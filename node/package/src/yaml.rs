@@ -9,6 +9,8 @@ pub(crate) use self::edit::edit;
 /// Returns null for invalid YAML, which the reader of the manifest reports.
 pub(super) fn parse(text: &str) -> Value {
     let options = serde_saphyr::options! {
+        // The reader of the manifest accepts any number of aliases for one anchor.
+        budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
         strict_booleans: true,
         leading_zero_numbers_as_strings: true,
         underscored_numbers_as_strings: true,
@@ -33,5 +35,16 @@ fn expand_merge_keys(value: &mut Value) {
             }
         }
         _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse;
+
+    #[test]
+    fn one_anchor_may_have_many_aliases() {
+        let root = parse(&format!("a: &a 1\nb: [{}]", "*a, ".repeat(500)));
+        assert_eq!(root["b"][499], 1);
     }
 }

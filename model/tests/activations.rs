@@ -12,7 +12,7 @@ use crate::common::{Fleet, app, prod, web};
 /// `aaaa111` is active, and `bbbb222` is loading and waits to be activated. The goal is what
 /// `activate --wait` would wait for.
 fn activating() -> (Fleet, Goal) {
-    let mut fleet = Fleet::latest(2, &[("web", web())]);
+    let mut fleet = Fleet::new(2, &[("web", web())]);
     fleet.load("bbbb222", &[("web", web())]);
     fleet.activate("bbbb222").unwrap();
     fleet.plan();
@@ -112,7 +112,7 @@ fn a_running_app_can_be_deleted_once_its_activation_is_cancelled() {
 
 #[test]
 fn destroying_the_active_build_or_its_environment_is_rejected_with_a_hint() {
-    let mut fleet = Fleet::latest(1, &[("web", web())]);
+    let mut fleet = Fleet::new(1, &[("web", web())]);
     let destroy = Command::DestroyBuild {
         app: app("shop"),
         reference: "aaaa111".to_owned(),

@@ -51,7 +51,7 @@ fn deploy(fleet: &mut Fleet, build: &str, ports: &[u16]) {
 
 /// `prod` runs the build `bbbb222` with these ports, and `qa` is empty.
 fn cluster(ports: &[u16]) -> (Fleet, EnvironmentKey) {
-    let mut fleet = Fleet::latest(2, &[("web", count(2, |_| ()))]);
+    let mut fleet = Fleet::new(2, &[("web", count(2, |_| ()))]);
     deploy(&mut fleet, "bbbb222", ports);
     fleet.commit(Command::CreateEnvironment {
         app: app("shop"),

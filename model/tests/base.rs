@@ -17,7 +17,7 @@ struct Shop(Fleet);
 
 impl Shop {
     fn new() -> Self {
-        Self(Fleet::latest(2, &[("web", web())]))
+        Self(Fleet::new(2, &[("web", web())]))
     }
 
     fn submit(&mut self, command: Command) -> Result<Detail, Rejection> {
@@ -251,7 +251,7 @@ fn code_that_was_unloaded_destroyed_or_failed_to_load_is_not_the_base() {
 #[test]
 fn an_exact_build_name_wins_over_a_newer_prefix_match() {
     let services = [("web", web())];
-    let mut fleet = Fleet::latest(2, &services);
+    let mut fleet = Fleet::new(2, &services);
     fleet.build("bbbb222", &services);
     fleet.advance(1);
     fleet.build("bbbb222f", &services);

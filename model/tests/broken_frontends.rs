@@ -7,7 +7,7 @@ use fleet_model::{Command, command::Setting, ids::FrontendId, route};
 use crate::common::{Fleet, count, prod};
 
 fn three() -> (Fleet, Vec<FrontendId>) {
-    let fleet = Fleet::latest(3, &[("web", count(3, |_| {}))]);
+    let fleet = Fleet::new(3, &[("web", count(3, |_| {}))]);
     let ids = Vec::from_iter(routed(&fleet));
     (fleet, ids)
 }

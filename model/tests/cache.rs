@@ -13,7 +13,7 @@ use crate::common::{Fleet, count, prod, web};
 #[test]
 fn the_manifest_or_the_environment_turns_the_cache_on_and_each_can_turn_it_off() {
     let with = |choice| count(1, |it| it.runtime.cache = choice);
-    let mut fleet = Fleet::latest(2, &[("web", web())]);
+    let mut fleet = Fleet::new(2, &[("web", web())]);
     fleet.load(
         "bbbb222",
         &[
@@ -77,7 +77,7 @@ fn urls_are_read_as_people_copy_them() {
 #[test]
 fn only_the_last_purges_are_kept_and_a_foreign_host_is_refused() {
     let service = count(1, |it| it.domains = vec!["*.shop.example".to_owned()]);
-    let mut fleet = Fleet::latest(2, &[("web", service)]);
+    let mut fleet = Fleet::new(2, &[("web", service)]);
     let mut purge = |url: &str, times: usize| {
         let version = fleet.checked.state.route_version;
         let purges = vec![Purge::url(url, false).unwrap(); times];

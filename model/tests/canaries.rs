@@ -48,7 +48,7 @@ fn promote(fleet: &mut Fleet, services: &[(&str, Service)]) -> Result<(), String
 }
 
 fn start(services: &[(&str, Service)]) -> Fleet {
-    let mut fleet = Fleet::latest(3, services);
+    let mut fleet = Fleet::new(3, services);
     promote(&mut fleet, services).unwrap();
     fleet
 }
@@ -382,7 +382,7 @@ fn autoscaling_raises_both_releases_up_to_the_maximum() {
 fn a_singleton_cannot_have_a_canary() {
     let services = [("web", singleton())];
     assert!(
-        promote(&mut Fleet::latest(1, &services), &services)
+        promote(&mut Fleet::new(1, &services), &services)
             .unwrap_err()
             .contains("no public service can run in both")
     );

@@ -18,7 +18,7 @@ const HOUR: Millis = Millis::seconds(3_600);
 const STEP_SECONDS: [i64; 6] = [10, -10, 3_000, -3_000, 3_650 * DAY, -3_650 * DAY];
 
 fn cluster() -> Fleet {
-    let mut fleet = Fleet::latest(3, &[("web", count(3, |_| {}))]);
+    let mut fleet = Fleet::new(3, &[("web", count(3, |_| {}))]);
 
     step_clock(&mut fleet, 20_000 * DAY);
     fleet

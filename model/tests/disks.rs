@@ -21,7 +21,7 @@ use crate::{
 
 /// Returns a cluster at format level 1, in which the build `aaaa111` is active.
 fn cluster(nodes: u64) -> Fleet {
-    Fleet::latest(nodes, &[("web", count(1, |_| ()))])
+    Fleet::new(nodes, &[("web", count(1, |_| ()))])
 }
 
 /// Creates the build `bNUMBER`, which has nothing for a worker to build.

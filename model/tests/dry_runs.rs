@@ -43,7 +43,7 @@ fn services(random: &mut Random) -> Vec<(&'static str, Service)> {
 }
 
 fn cluster(random: &mut Random, nodes: u64) -> Fleet {
-    let mut fleet = Fleet::latest(nodes, &[("first", count(1, |_| {}))]);
+    let mut fleet = Fleet::new(nodes, &[("first", count(1, |_| {}))]);
     for node in fleet.nodes() {
         fleet.commit(Command::RecordFacts {
             node,

@@ -40,7 +40,7 @@ fn events_record_their_app() {
 /// Returns the event of a deploy whose frontends do not start, and the ids of the two releases.
 fn failed_deploy() -> (Event, [String; 2]) {
     let services = [("web", web())];
-    let mut fleet = Fleet::latest(2, &services);
+    let mut fleet = Fleet::new(2, &services);
 
     fleet.promote("bbbb222", &services);
     fleet.fail_to_start();

@@ -53,7 +53,7 @@ fn size(fleet: &Fleet) -> u64 {
 
 /// Each frontend uses 100 MiB, and counts as 108.
 fn measured(nodes: u64, limit: u64, frontends: u32) -> Fleet {
-    let mut fleet = Fleet::latest(nodes, &web(frontends));
+    let mut fleet = Fleet::new(nodes, &web(frontends));
     measure(&mut fleet, &mut Reports::default(), limit, 100);
     fleet
 }
@@ -79,7 +79,7 @@ fn failure(fleet: &Fleet) -> &str {
 
 #[test]
 fn use_that_rises_and_falls_is_committed_once() {
-    let (mut fleet, mut reports) = (Fleet::latest(2, &web(2)), Reports::default());
+    let (mut fleet, mut reports) = (Fleet::new(2, &web(2)), Reports::default());
     let sawtooth = [200, 110, 140, 170].into_iter().cycle().take(1_000);
     assert_eq!(
         sawtooth
@@ -93,7 +93,7 @@ fn use_that_rises_and_falls_is_committed_once() {
 
 #[test]
 fn a_peak_that_ends_with_a_kill_is_forgotten() {
-    let mut fleet = Fleet::latest(1, &web(1));
+    let mut fleet = Fleet::new(1, &web(1));
     fleet.advance(60);
     let (mut reports, node) = (Reports::default(), fleet.nodes()[0]);
     let id = fleet.checked.state.frontends_on(node).next().unwrap().id;
@@ -121,7 +121,7 @@ fn a_peak_that_ends_with_a_kill_is_forgotten() {
 
 #[test]
 fn the_first_measurement_of_a_node_that_is_too_full_stops_nothing() {
-    let (mut fleet, mut reports) = (Fleet::latest(1, &web(4)), Reports::default());
+    let (mut fleet, mut reports) = (Fleet::new(1, &web(4)), Reports::default());
 
     assert_ne!(measure(&mut fleet, &mut reports, 200, 100), []);
     assert_eq!(extremes(&mut fleet), (4, 4));
@@ -314,7 +314,7 @@ fn spoil(fleet: &mut Fleet, node: NodeId, seconds: u64) -> usize {
 
 #[test]
 fn a_bad_node_fails_no_release_and_is_used_again_when_it_has_recovered() {
-    let mut fleet = Fleet::latest(3, &web(12));
+    let mut fleet = Fleet::new(3, &web(12));
     let bad = fleet.node(3);
     fleet.promote("bbbb222", &web(12));
     // Three at once, and one more attempt after a minute.
@@ -356,7 +356,7 @@ fn a_full_cluster_makes_room_instead_of_using_a_bad_node() {
 
 #[test]
 fn a_node_on_which_starts_are_far_slower_is_avoided() {
-    let mut fleet = Fleet::latest(3, &web(3));
+    let mut fleet = Fleet::new(3, &web(3));
     fleet.promote("bbbb222", &web(3));
     fleet.plan();
     for it in fleet

@@ -25,7 +25,7 @@ struct Shop(Fleet);
 impl Shop {
     /// Returns a cluster of two nodes in which `prod` runs release `aaaa111` and tracks `main`.
     fn tracking(action: Action) -> Self {
-        let mut shop = Self(Fleet::latest(2, &[("web", web())]));
+        let mut shop = Self(Fleet::new(2, &[("web", web())]));
         shop.change(GitChange::Track(prod().name, branch("main"), action))
             .unwrap();
         shop

@@ -21,7 +21,7 @@ use crate::common::{Fleet, app, count, environment, prod, service};
 /// `prod` is protected and has a wildcard. `staging` is empty.
 fn shop() -> Fleet {
     let web = count(1, |it| it.domains = vec!["*.shop.example".into()]);
-    let mut fleet = Fleet::latest(1, &[("web", web)]);
+    let mut fleet = Fleet::new(1, &[("web", web)]);
     fleet.commit(Command::Set(Setting::Protected(prod(), true)));
     fleet.commit(staging_of("shop"));
     fleet

@@ -21,7 +21,7 @@ use crate::common::{Fleet, app, change, count, drain, environment, prod, removal
 
 /// Nodes with one core each, and a service `task` without frontends.
 fn cluster(nodes: u64) -> Fleet {
-    let mut fleet = Fleet::latest(nodes, &[("task", count(0, |_| {}))]);
+    let mut fleet = Fleet::new(nodes, &[("task", count(0, |_| {}))]);
     for node in fleet.nodes() {
         let facts = Facts {
             cpu_millicores: 1000,

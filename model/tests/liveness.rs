@@ -1,7 +1,7 @@
 //! Restarts, drains and promotions must make progress despite lost nodes, unhealthy or slow
 //! frontends, and leader changes.
 //!
-//! `Fleet::latest(n, ..)` simulates `n` nodes running release `aaaa111`. `advance` takes
+//! `Fleet::new(n, ..)` simulates `n` nodes running release `aaaa111`. `advance` takes
 //! seconds.
 
 use fleet_model::{
@@ -37,7 +37,7 @@ fn a_silent_ingress_does_not_delay_the_replacement_of_a_singleton() {
         ("mail", without_port(count(1, |_| {}))),
         ("web", count(2, |_| {})),
     ];
-    let mut fleet = Fleet::latest(5, &services);
+    let mut fleet = Fleet::new(5, &services);
     let empty_node = (1..=5).find(|n| fleet.remaining_on(*n).is_empty()).unwrap();
     fleet.silence(empty_node);
     fleet.advance(20);
@@ -61,7 +61,7 @@ fn a_silent_ingress_does_not_delay_the_replacement_of_a_singleton() {
 
 #[test]
 fn old_frontends_that_stop_slowly_cause_no_rollback() {
-    let mut fleet = Fleet::latest(2, &[("web", count(2, |_| {}))]);
+    let mut fleet = Fleet::new(2, &[("web", count(2, |_| {}))]);
     fleet.slow_stops = true;
     fleet.promote("bbbb222", &[("web", count(2, |_| {}))]);
     fleet.advance(4);
@@ -88,7 +88,7 @@ fn a_singleton_that_stops_slowly_causes_no_rollback() {
             service.termination_grace = Millis::seconds(900);
         })
     };
-    let mut fleet = Fleet::latest(2, &[("job", slow())]);
+    let mut fleet = Fleet::new(2, &[("job", slow())]);
     fleet.slow_stops = true;
     fleet.promote("bbbb222", &[("job", slow())]);
     fleet.advance(890);
@@ -107,7 +107,7 @@ fn a_rollback_waits_for_frontends_that_stop_slowly() {
         slow(&mut service);
         service
     };
-    let mut fleet = Fleet::latest(2, &[("job", job())]);
+    let mut fleet = Fleet::new(2, &[("job", job())]);
     fleet.promote("bbbb222", &[("job", job())]);
     while !matches!(fleet.phase(), Phase::Guarding { .. }) {
         fleet.advance(1);
@@ -117,7 +117,7 @@ fn a_rollback_waits_for_frontends_that_stop_slowly() {
     // Only the old frontends stop slowly here. The rollback begins while the second of them is
     // stopping.
     let no_surge = |service: &mut Service| service.deployment.maximum = 100;
-    let mut fleet = Fleet::latest(3, &[("web", count(3, slow))]);
+    let mut fleet = Fleet::new(3, &[("web", count(3, slow))]);
     let old = ids(&fleet.healthy("web"));
     fleet.promote("bbbb222", &[("web", count(3, no_surge))]);
     while fleet.healthy("web").iter().all(|f| old.contains(&f.id)) {
@@ -149,7 +149,7 @@ fn roll_back_slowly(fleet: &mut Fleet, service: &str, count: usize) {
 /// replaces one.
 #[test]
 fn an_unhealthy_frontend_blocks_neither_restart_nor_drain() {
-    let mut fleet = Fleet::latest(3, &[("web", count(3, |_| {}))]);
+    let mut fleet = Fleet::new(3, &[("web", count(3, |_| {}))]);
     let before = fleet.healthy("web");
     fleet.unhealthy.insert(before[2].id);
     fleet.advance(3);
@@ -179,7 +179,7 @@ fn an_unhealthy_frontend_blocks_neither_restart_nor_drain() {
 /// The failed frontend is replaced after one second. The service keeps three healthy frontends.
 #[test]
 fn a_frontend_on_a_draining_node_stays_while_a_failed_one_is_in_backoff() {
-    let mut fleet = Fleet::latest(4, &[("web", count(3, |_| {}))]);
+    let mut fleet = Fleet::new(4, &[("web", count(3, |_| {}))]);
     let before = fleet.healthy("web");
     fleet.commit(drain(before[0].node, true));
     fleet.plan();
@@ -198,7 +198,7 @@ fn a_frontend_on_a_draining_node_stays_while_a_failed_one_is_in_backoff() {
 #[test]
 fn a_lost_node_does_not_block_a_release_with_agents() {
     let services = [("agent", agent()), ("web", count(2, |_| {}))];
-    let mut fleet = Fleet::latest(3, &services);
+    let mut fleet = Fleet::new(3, &services);
     let before = ids(&fleet.healthy("agent"));
     fleet.silence(1);
     fleet.advance(30);
@@ -241,7 +241,7 @@ fn agents_whose_nodes_are_all_lost_start_when_one_returns() {
     let mut selective_agent = agent();
     with_selector(&mut selective_agent);
     let services = [("agent", selective_agent), ("web", count(2, |_| {}))];
-    let mut fleet = Fleet::latest(3, &services);
+    let mut fleet = Fleet::new(3, &services);
     assert!(fleet.healthy("agent").is_empty());
     let label = NodeChange::SetLabels {
         set: [("zone".to_owned(), "special".to_owned())].into(),
@@ -270,7 +270,7 @@ fn a_rollback_works_when_the_old_count_allows_no_surge() {
         service.deployment.minimum = 100;
         service.deployment.maximum = 150;
     };
-    let mut fleet = Fleet::latest(3, &[("web", count(1, tight))]);
+    let mut fleet = Fleet::new(3, &[("web", count(1, tight))]);
     fleet.promote("bbbb222", &[("web", count(2, tight))]);
     while !matches!(fleet.phase(), Phase::Guarding { .. }) {
         fleet.advance(1);
@@ -289,7 +289,7 @@ fn a_rollback_works_when_the_old_count_allows_no_surge() {
 
 #[test]
 fn agents_are_restarted_one_after_another() {
-    let mut fleet = Fleet::latest(3, &[("agent", agent())]);
+    let mut fleet = Fleet::new(3, &[("agent", agent())]);
     let before = ids(&fleet.healthy("agent"));
     fleet.restart("agent");
     for _ in 0..30 {
@@ -305,7 +305,7 @@ fn agents_are_restarted_one_after_another() {
 /// The other agents keep running while the first one crashes or its replacement fails to start.
 #[test]
 fn a_failure_during_the_restart_of_an_agent_keeps_the_other_agents_running() {
-    let mut fleet = Fleet::latest(3, &[("agent", agent())]);
+    let mut fleet = Fleet::new(3, &[("agent", agent())]);
     let before = fleet.healthy("agent");
     fleet.restart("agent");
     // No ingress has confirmed yet that it stopped routing to the first agent.
@@ -341,7 +341,7 @@ fn a_singleton_is_restarted_only_if_its_replacement_can_be_placed() {
         service.requests.cpu_millicores = Some(1_000);
         service.node_selector = [("zone".to_owned(), "z1".to_owned())].into();
     });
-    let mut fleet = Fleet::latest(2, &[("job", with_selector)]);
+    let mut fleet = Fleet::new(2, &[("job", with_selector)]);
     let facts = Facts {
         cpu_millicores: 1_000,
         ..Facts::default()
@@ -377,7 +377,7 @@ fn a_singleton_is_restarted_only_if_its_replacement_can_be_placed() {
 fn the_count_of_an_agent_cannot_be_set() {
     let mut everywhere = agent();
     everywhere.scale = None;
-    let mut fleet = Fleet::latest(3, &[("agent", everywhere), ("web", web())]);
+    let mut fleet = Fleet::new(3, &[("agent", everywhere), ("web", web())]);
     let before = ids(&fleet.healthy("agent"));
     fleet.commit(Command::SetDesired {
         environment: prod(),
@@ -412,7 +412,7 @@ fn the_count_of_an_agent_cannot_be_set() {
 /// leader therefore waits for `LOST_AFTER` before it assumes that a frontend has no requests.
 #[test]
 fn a_new_leader_gives_ingresses_time_to_report_before_it_stops_a_frontend() {
-    let mut fleet = Fleet::latest(2, &[("web", count(1, |_| {}))]);
+    let mut fleet = Fleet::new(2, &[("web", count(1, |_| {}))]);
     let before = fleet.healthy("web")[0].id;
     fleet.observations = Observations {
         since: fleet.now,
@@ -428,7 +428,7 @@ fn a_new_leader_gives_ingresses_time_to_report_before_it_stops_a_frontend() {
 
 #[test]
 fn no_worker_is_lost_while_others_still_arrive_at_a_new_leader() {
-    let mut fleet = Fleet::latest(16, &[("web", count(2, |_| {}))]);
+    let mut fleet = Fleet::new(16, &[("web", count(2, |_| {}))]);
     let nodes = fleet.nodes();
     fleet.observations.restart(fleet.now);
     // One worker arrives every two seconds, except the last.
@@ -451,7 +451,7 @@ fn no_worker_is_lost_while_others_still_arrive_at_a_new_leader() {
 fn only_a_removal_waits_for_a_lost_node_and_it_says_so() {
     // For the first 15 minutes, the node's ingress also keeps the old frontends of the other nodes.
     for (silence, frontend_count, is_reported) in [(30, 7, true), (1_000, 4, false)] {
-        let mut fleet = Fleet::latest(3, &[("web", count(3, |_| {}))]);
+        let mut fleet = Fleet::new(3, &[("web", count(3, |_| {}))]);
         let key = fleet.healthy("web")[0].loaded.clone();
         let advance = |fleet: &mut Fleet, seconds| {
             fleet.advance(seconds);

@@ -1,6 +1,6 @@
 //! Nodes that are drained, lost and return, with services of every kind.
 //!
-//! `Fleet::latest(n, ..)` simulates `n` nodes. `plan` runs only the
+//! `Fleet::new(n, ..)` simulates `n` nodes. `plan` runs only the
 //! leader's scheduling. `settle` also lets the workers report, until nothing changes, and `advance`
 //! does so for a number of seconds. `silence` stops the heartbeats and reports of a node.
 
@@ -18,7 +18,7 @@ use crate::common::{Fleet, agent, change, count, drain, prod, registration, remo
 
 #[test]
 fn a_drain_starts_the_replacement_before_it_stops_a_frontend() {
-    let mut fleet = Fleet::latest(2, &[("web", count(1, |_| {}))]);
+    let mut fleet = Fleet::new(2, &[("web", count(1, |_| {}))]);
     assert_eq!(fleet.frontends_per_node("web"), [1, 0]);
     fleet.commit(drain(NodeId(1), true));
     fleet.plan();
@@ -39,7 +39,7 @@ fn a_drain_starts_the_replacement_before_it_stops_a_frontend() {
 
 #[test]
 fn a_drain_stops_a_singleton_before_it_starts_the_replacement() {
-    let mut fleet = Fleet::latest(2, &[("job", singleton())]);
+    let mut fleet = Fleet::new(2, &[("job", singleton())]);
     fleet.commit(drain(NodeId(1), true));
     for _ in 0..20 {
         fleet.advance(1);
@@ -53,7 +53,7 @@ fn a_drain_stops_a_singleton_before_it_starts_the_replacement() {
 
 #[test]
 fn a_restarted_singleton_never_overlaps_with_its_replacement() {
-    let mut fleet = Fleet::latest(2, &[("job", singleton()), ("web", count(3, |_| {}))]);
+    let mut fleet = Fleet::new(2, &[("job", singleton()), ("web", count(3, |_| {}))]);
     fleet.commit(Command::Restart {
         environment: prod(),
         service: Some("job".to_owned()),
@@ -76,7 +76,7 @@ fn a_frontend_that_cannot_move_is_reported_with_a_hint() {
         ("job", with_selector(singleton())),
         ("web", with_selector(count(1, |_| {}))),
     ];
-    let mut fleet = Fleet::latest(2, &services);
+    let mut fleet = Fleet::new(2, &services);
     fleet.commit(drain(NodeId(1), true));
     fleet.settle();
     let refusals = "1 are being drained, 1 do not match its node selector";
@@ -114,7 +114,7 @@ fn a_frontend_that_cannot_move_is_reported_with_a_hint() {
 
 #[test]
 fn a_drain_stops_agents_last_and_only_on_its_node() {
-    let mut fleet = Fleet::latest(3, &[("agent", agent()), ("web", count(3, |_| {}))]);
+    let mut fleet = Fleet::new(3, &[("agent", agent()), ("web", count(3, |_| {}))]);
     let before: Vec<_> = fleet.checked.state.frontends.values().cloned().collect();
     fleet.commit(drain(NodeId(1), true));
     fleet.plan();
@@ -140,7 +140,7 @@ fn the_deadline_of_a_drain_stops_the_remaining_frontends() {
     let with_selector = count(1, |web| {
         web.node_selector = [("zone".to_owned(), "z1".to_owned())].into();
     });
-    let mut fleet = Fleet::latest(2, &[("web", with_selector)]);
+    let mut fleet = Fleet::new(2, &[("web", with_selector)]);
     let deadline = Some(Millis::seconds(20));
     fleet.commit(change(NodeId(1), NodeChange::Drain { deadline }));
     fleet.advance(19);
@@ -153,7 +153,7 @@ fn the_deadline_of_a_drain_stops_the_remaining_frontends() {
 
 #[test]
 fn a_short_outage_moves_nothing() {
-    let mut fleet = Fleet::latest(3, &[("web", count(3, |_| {}))]);
+    let mut fleet = Fleet::new(3, &[("web", count(3, |_| {}))]);
     let before = fleet.checked.state.frontends.clone();
     fleet.silence(2);
     fleet.advance(10);
@@ -167,7 +167,7 @@ fn a_short_outage_moves_nothing() {
 
 #[test]
 fn the_quarantine_of_a_flapping_node_doubles() {
-    let mut fleet = Fleet::latest(2, &[("web", count(1, |_| {}))]);
+    let mut fleet = Fleet::new(2, &[("web", count(1, |_| {}))]);
     let mut quarantine_seconds = Vec::new();
     for _ in 0..4 {
         fleet.silence(2);
@@ -206,7 +206,7 @@ fn the_quarantine_of_a_flapping_node_doubles() {
 
 #[test]
 fn replacements_are_throttled_after_a_mass_failure() {
-    let mut fleet = Fleet::latest(6, &[("web", count(90, |_| {}))]);
+    let mut fleet = Fleet::new(6, &[("web", count(90, |_| {}))]);
     let total_frontends = |fleet: &Fleet| fleet.frontends_per_node("web").iter().sum::<usize>();
     assert_eq!(total_frontends(&fleet), 90);
     for number in 4..=6 {
@@ -235,7 +235,7 @@ fn replacements_are_throttled_after_a_mass_failure() {
 
 #[test]
 fn the_frontends_of_one_lost_node_are_replaced_at_once() {
-    let mut fleet = Fleet::latest(4, &[("web", count(80, |_| {}))]);
+    let mut fleet = Fleet::new(4, &[("web", count(80, |_| {}))]);
     fleet.silence(4);
     fleet.advance(17);
     assert_eq!(fleet.frontends_per_node("web").iter().sum::<usize>(), 80);
@@ -243,7 +243,7 @@ fn the_frontends_of_one_lost_node_are_replaced_at_once() {
 
 #[test]
 fn a_node_that_is_still_needed_cannot_leave() {
-    let mut fleet = Fleet::latest(2, &[("web", count(2, |_| {}))]);
+    let mut fleet = Fleet::new(2, &[("web", count(2, |_| {}))]);
     let rejection_of = |fleet: &mut Fleet, command| {
         let result = fleet.checked.commit(fleet.now, command);
         result.unwrap_err().to_string()
@@ -279,7 +279,7 @@ fn a_node_that_is_still_needed_cannot_leave() {
 
 #[test]
 fn a_node_that_joins_gets_its_share_one_move_at_a_time() {
-    let mut fleet = Fleet::latest(2, &[("web", count(6, |_| {}))]);
+    let mut fleet = Fleet::new(2, &[("web", count(6, |_| {}))]);
     assert_eq!(fleet.frontends_per_node("web"), [3, 3]);
     fleet.commit(Command::RegisterNode(registration(4, None)));
     fleet.advance(55);
@@ -308,7 +308,7 @@ fn a_node_that_joins_gets_its_share_one_move_at_a_time() {
 
 #[test]
 fn a_returning_zone_is_refilled_at_the_configured_rate() {
-    let mut fleet = Fleet::latest(3, &[("web", count(8, |_| {}))]);
+    let mut fleet = Fleet::new(3, &[("web", count(8, |_| {}))]);
     let before = fleet.frontends_per_node("web");
     assert_eq!(before, [2, 4, 2], "the second node is alone in its zone");
     fleet.silence(2);
@@ -336,7 +336,7 @@ fn a_returning_zone_is_refilled_at_the_configured_rate() {
 #[test]
 fn a_restart_in_place_is_recorded() {
     let services = [("web", crate::common::web())];
-    let mut fleet = Fleet::latest(1, &services);
+    let mut fleet = Fleet::new(1, &services);
     let state = &fleet.checked.state;
     let frontend = state.frontends.values().next().unwrap().clone();
     for (pid, is_restart) in [(10, false), (10, false), (20, true)] {

@@ -57,7 +57,7 @@ fn assert_has(note: Option<String>, part: &str) {
 
 #[test]
 fn a_variable_is_pending_until_its_promotion_begins() {
-    let mut fleet = Fleet::latest(2, &[("web", web())]);
+    let mut fleet = Fleet::new(2, &[("web", web())]);
     let old = active(&fleet);
     assert_eq!(notes::pending_variables(state(&fleet), &old), None);
     let new = set(&mut fleet, "A", None);
@@ -71,7 +71,7 @@ fn a_variable_is_pending_until_its_promotion_begins() {
 
 #[test]
 fn only_a_switch_to_an_older_release_undoes_variables() {
-    let mut fleet = Fleet::latest(2, &[("web", web())]);
+    let mut fleet = Fleet::new(2, &[("web", web())]);
     let old = active(&fleet);
     set(&mut fleet, "KEY", None);
     fleet.promote("bbbb222", &[("web", web())]);
@@ -92,7 +92,7 @@ fn only_a_switch_to_an_older_release_undoes_variables() {
 
 #[test]
 fn pending_variables_are_dropped_by_another_base_and_by_a_failure() {
-    let mut fleet = Fleet::latest(2, &[("web", web())]);
+    let mut fleet = Fleet::new(2, &[("web", web())]);
     let old = active(&fleet);
     set(&mut fleet, "A", None);
     let before = state(&fleet).clone();
@@ -123,7 +123,7 @@ fn a_variable_that_the_manifest_does_not_list_is_unused() {
             .into(),
     };
     let service = count(1, |service| service.environment = environment);
-    let mut fleet = Fleet::latest(2, &[("web", service)]);
+    let mut fleet = Fleet::new(2, &[("web", service)]);
     set(&mut fleet, "LISTED", None);
     set(&mut fleet, "X_OTHER", None);
     let id = set(&mut fleet, "OTHER", None);
@@ -134,7 +134,7 @@ fn a_variable_that_the_manifest_does_not_list_is_unused() {
 
 #[test]
 fn autoscaling_and_new_limits_undo_a_manual_count() {
-    let mut fleet = Fleet::latest(2, &[("web", web())]);
+    let mut fleet = Fleet::new(2, &[("web", web())]);
     scale(&mut fleet, 3);
     let note = notes::autoscaled_count(state(&fleet), &prod(), "web");
     assert_has(note, "fleet scale web --min 3 --max 3");
@@ -147,7 +147,7 @@ fn autoscaling_and_new_limits_undo_a_manual_count() {
 
 #[test]
 fn a_fixed_manual_count_overrides_the_manifest() {
-    let mut fleet = Fleet::latest(2, &[("web", count(1, |_| ()))]);
+    let mut fleet = Fleet::new(2, &[("web", count(1, |_| ()))]);
     scale(&mut fleet, 2);
     assert_eq!(notes::autoscaled_count(state(&fleet), &prod(), "web"), None);
     assert_has(notes::own_limits(state(&fleet), &prod()), "of web come");

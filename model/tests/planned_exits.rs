@@ -31,7 +31,7 @@ fn exit_with_0(frontend: &Frontend) -> Command {
 
 /// Deploys workers that are healthy for `seconds`, and of which only one starts per second.
 fn deploy(replicas: u32, seconds: u64) -> Fleet {
-    let mut fleet = Fleet::latest(2, &worker(replicas));
+    let mut fleet = Fleet::new(2, &worker(replicas));
     let start = fleet.now;
     fleet.promote("bbbb222", &worker(replicas));
     let name = |fleet: &Fleet, it: &Frontend| fleet.checked.state.loaded[&it.loaded].name.clone();
@@ -66,7 +66,7 @@ fn a_worker_that_exits_at_once_fails_its_deploy() {
 fn a_rollback_starts_a_worker_that_the_next_release_has_completed() {
     let mut services = worker(1);
     services[0].1.runtime.lifetime.completion = Completion::Allowed;
-    let mut fleet = Fleet::latest(2, &worker(1));
+    let mut fleet = Fleet::new(2, &worker(1));
     for name in ["bbbb222", "cccc333"] {
         fleet.promote(name, &services);
         fleet.advance(60);

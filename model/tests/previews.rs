@@ -33,7 +33,7 @@ fn settings() -> Settings {
 }
 
 fn shop() -> Fleet {
-    let mut fleet = Fleet::latest(
+    let mut fleet = Fleet::new(
         2,
         &[
             (

@@ -55,7 +55,7 @@ fn channel(scope: Scope) -> Channel {
 
 impl Watched {
     fn new() -> Self {
-        let mut fleet = Fleet::latest(2, &[("web", count(2, |_| {}))]);
+        let mut fleet = Fleet::new(2, &[("web", count(2, |_| {}))]);
         fleet.commit(ChannelChange::Add("id".into(), channel(Scope::CLUSTER)).into());
         Self {
             progress: fleet.checked.state.team.channels["id"].progress.clone(),
@@ -388,7 +388,7 @@ fn refusals_are_reported_as_an_overload_and_not_as_errors() {
 #[test]
 fn the_remembered_losses_of_nodes_follow_a_change_at_once() {
     let mut it = Watched {
-        fleet: Fleet::latest(3, &[("web", count(2, |_| {}))]),
+        fleet: Fleet::new(3, &[("web", count(2, |_| {}))]),
         ..Watched::new()
     };
     // The command would need the private network.
@@ -411,7 +411,7 @@ fn the_remembered_losses_of_nodes_follow_a_change_at_once() {
 #[test]
 fn a_large_cluster_is_found_unprotected_within_a_minute_and_protected_at_once() {
     let mut it = Watched {
-        fleet: Fleet::latest(51, &[("web", count(2, |_| {}))]),
+        fleet: Fleet::new(51, &[("web", count(2, |_| {}))]),
         ..Watched::new()
     };
     it.fleet.checked.state.cluster.is_protected = true;

@@ -336,7 +336,7 @@ fn only_the_steps_of_a_first_start_are_left_out_of_the_log() {
 
 #[test]
 fn a_release_that_is_promoted_while_it_is_unloaded_keeps_its_count() {
-    let mut fleet = Fleet::latest(2, &[("web", count(2, |_| {}))]);
+    let mut fleet = Fleet::new(2, &[("web", count(2, |_| {}))]);
     let (environment, name) = (prod(), "aaaa111".to_owned());
     fleet.commit(Command::Unload {
         environment: environment.clone(),

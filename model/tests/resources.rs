@@ -77,7 +77,7 @@ impl Shop {
     /// Nodes with 1 GiB of memory, and an active release without resources.
     fn new(nodes: u64) -> Self {
         let mut shop = Self {
-            fleet: Fleet::latest(nodes, &[("web", count(2, |_| {}))]),
+            fleet: Fleet::new(nodes, &[("web", count(2, |_| {}))]),
             bindings: vec!["main"],
             pulled_image_id: 1,
             image_variables: &[],

@@ -18,7 +18,7 @@ fn fleet() -> Fleet {
         ("web", count(2, |_| ())),
     ];
     // Two nodes at format level 1, with these services in `shop/prod`.
-    Fleet::latest(2, &services)
+    Fleet::new(2, &services)
 }
 
 fn resolve(fleet: &Fleet, key: &str, name: &str) -> Result<String, Code> {

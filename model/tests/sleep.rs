@@ -33,7 +33,7 @@ fn services() -> [(&'static str, Service); 2] {
 }
 
 fn deploy(services: &[(&str, Service)]) -> Fleet {
-    let mut fleet = Fleet::latest(3, &[("old", count(1, |_| {}))]);
+    let mut fleet = Fleet::new(3, &[("old", count(1, |_| {}))]);
     fleet.commit(Command::Set(Setting::SleepAfter(
         prod(),
         Millis::seconds(60),

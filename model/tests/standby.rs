@@ -49,7 +49,7 @@ fn promote_until_guarding(fleet: &mut Fleet, services: &[(&str, Service)]) -> Ve
 
 fn guarding() -> (Fleet, Vec<FrontendId>) {
     let services = [("web", count(2, |_| ()))];
-    let mut fleet = Fleet::latest(2, &services);
+    let mut fleet = Fleet::new(2, &services);
     let old = promote_until_guarding(&mut fleet, &services);
     (fleet, old)
 }
@@ -95,7 +95,7 @@ fn outgoing(fleet: &Fleet) -> ReleaseId {
 fn old_frontends_run_without_traffic_until_the_guard_ends() {
     let worker = count(1, |service| service.port = None);
     let services = [("web", count(2, |_| ())), ("worker", worker)];
-    let mut fleet = Fleet::latest(2, &services);
+    let mut fleet = Fleet::new(2, &services);
     let old = promote_until_guarding(&mut fleet, &services);
     assert_eq!(ids(&fleet, "web").len(), 4);
     assert_eq!(
@@ -114,7 +114,7 @@ fn old_frontends_run_without_traffic_until_the_guard_ends() {
 fn internal_servers_stay_on_standby_for_the_old_frontends_that_call_them() {
     let api = count(1, |it| it.internal = true);
     let services = [("web", count(2, |_| ())), ("api", api)];
-    let mut fleet = Fleet::latest(2, &services);
+    let mut fleet = Fleet::new(2, &services);
     let (old, next) = (ids(&fleet, "api"), fleet.checked.state.next_id);
     promote_until_guarding(&mut fleet, &services);
     assert_eq!(ids(&fleet, "api").len(), 2);
@@ -187,7 +187,7 @@ fn a_rollback_after_the_guard_period_is_complete_when_traffic_has_switched() {
 fn workers_in_long_jobs_delay_no_rollback_and_no_later_deploy() {
     let worker = count(1, |service| service.port = None);
     let services = [("web", count(1, |_| ())), ("worker", worker)];
-    let mut fleet = Fleet::latest(2, &services);
+    let mut fleet = Fleet::new(2, &services);
     let first = ids(&fleet, "worker")[0];
     fleet.slow_stops = true;
     fleet.promote("bbbb222", &services);
@@ -221,7 +221,7 @@ fn workers_in_long_jobs_delay_no_rollback_and_no_later_deploy() {
 #[test]
 fn the_maximum_limits_the_standby() {
     let services = [("web", count(4, |web| web.deployment.maximum = 150))];
-    let mut fleet = Fleet::latest(2, &services);
+    let mut fleet = Fleet::new(2, &services);
     promote_until_guarding(&mut fleet, &services);
     assert_eq!(ids(&fleet, "web").len(), 6);
     let warning = "2 of 4 old frontends of web stay on standby because deployment.maximum is 150 %";
@@ -234,7 +234,7 @@ fn no_more_old_frontends_stop_than_the_capacity_requires() {
         "web",
         count(4, |web| web.requests.cpu_millicores = Some(100)),
     )];
-    let mut fleet = Fleet::latest(1, &services);
+    let mut fleet = Fleet::new(1, &services);
     let facts = Facts {
         cpu_millicores: 700,
         ..Facts::default()
@@ -250,7 +250,7 @@ fn no_more_old_frontends_stop_than_the_capacity_requires() {
 #[test]
 fn too_few_old_frontends_do_not_get_all_traffic() {
     let services = [("web", count(10, |web| web.deployment.maximum = 110))];
-    let mut fleet = Fleet::latest(2, &services);
+    let mut fleet = Fleet::new(2, &services);
     promote_until_guarding(&mut fleet, &services);
     fleet.commit(Command::CancelRollout {
         environment: prod(),
@@ -315,7 +315,7 @@ const TEN: [&str; 10] = ["pay", "a", "b", "c", "d", "e", "f", "g", "h", "web"];
 
 fn guarding_ten() -> Fleet {
     let services = TEN.map(|name| (name, count(1, |_| ())));
-    let mut fleet = Fleet::latest(2, &services);
+    let mut fleet = Fleet::new(2, &services);
     promote_until_guarding(&mut fleet, &services);
     fleet
 }
@@ -380,7 +380,7 @@ fn equal_releases_of_ten_services_seldom_fail_the_guard_period() {
 
 #[test]
 fn a_later_frontend_awaits_a_working_home_page_only_while_others_serve() {
-    let mut fleet = Fleet::latest(2, &[("web", count(1, |_| ()))]);
+    let mut fleet = Fleet::new(2, &[("web", count(1, |_| ()))]);
     let first = fleet.healthy("web").remove(0);
     let mut later = first.clone();
     later.observed.served = false;
@@ -460,7 +460,7 @@ fn a_release_that_refuses_nearly_all_requests_is_rolled_back() {
 #[test]
 fn errors_during_the_replacement_of_a_singleton_are_no_evidence() {
     let services = [("web", count(2, |_| ())), ("store", singleton())];
-    let mut fleet = Fleet::latest(2, &services);
+    let mut fleet = Fleet::new(2, &services);
     fleet.slow_stops = true;
     fleet.promote("bbbb222", &services);
     fleet.settle();

@@ -37,7 +37,7 @@ fn services() -> [(&'static str, Service); 3] {
 }
 
 fn deployed() -> Fleet {
-    let mut fleet = Fleet::latest(2, &[("first", count(1, |_| ()))]);
+    let mut fleet = Fleet::new(2, &[("first", count(1, |_| ()))]);
     fleet.promote("bbbb222", &services());
     fleet.plan();
     assert_eq!(

@@ -41,7 +41,7 @@ fn with_timers(frontends: u32, timers: &[(&str, Timer)]) -> Arc<Manifest> {
 
 /// Three nodes, on which `timers` became active during minute 1.
 pub fn cluster(frontends: u32, timers: &[(&str, Timer)]) -> Fleet {
-    let mut fleet = Fleet::latest(3, &[("web", count(frontends, |_| ()))]);
+    let mut fleet = Fleet::new(3, &[("web", count(frontends, |_| ()))]);
 
     deploy(&mut fleet, "bbbb222", with_timers(frontends, timers));
     fleet.advance(40);

@@ -27,7 +27,7 @@ use crate::common::{
 
 /// Three nodes that support volumes and run nothing.
 pub fn cluster() -> Fleet {
-    let mut fleet = Fleet::latest(3, &[("web", count(0, |_| {}))]);
+    let mut fleet = Fleet::new(3, &[("web", count(0, |_| {}))]);
     (1..=3).for_each(|number| set_capabilities(&mut fleet, number, &[]));
     fleet
 }

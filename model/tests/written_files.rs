@@ -91,7 +91,7 @@ fn a_new_volume_is_created_where_most_was_written() {
 
 #[test]
 fn files_that_change_after_the_start_are_unprotected() {
-    let mut fleet = Fleet::latest(3, &[("web", count(2, |_| {}))]);
+    let mut fleet = Fleet::new(3, &[("web", count(2, |_| {}))]);
     for changed_bytes in [0, 1] {
         let running = vec![layer(&fleet, 1, changed_bytes)];
         record(&mut fleet, 1, running, Vec::new());

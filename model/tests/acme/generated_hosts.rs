@@ -32,7 +32,7 @@ impl Fixture {
     }
 
     fn with_web() -> Self {
-        Self::deployed(Fleet::latest(2, &[("web", web())]))
+        Self::deployed(Fleet::new(2, &[("web", web())]))
     }
 
     fn obtain(&mut self, new: NewManaged) {
@@ -132,7 +132,7 @@ fn only_the_urls_of_services_take_half_of_the_weekly_limit() {
     let mut services = Vec::from_iter(names.iter().map(|it| (it.as_str(), public())));
     services[0].1.internal = true;
     services[1].1.domains = ["shop.example.org".to_owned()].into();
-    let mut fixture = Fixture::deployed(Fleet::latest(2, &services));
+    let mut fixture = Fixture::deployed(Fleet::new(2, &services));
     fixture.request("dashboard", &[DASHBOARD]);
     fixture.settle();
     fixture.complete("dashboard", 90);
@@ -149,7 +149,7 @@ fn only_the_urls_of_services_take_half_of_the_weekly_limit() {
 
 #[test]
 fn a_certificate_stays_for_as_long_as_its_host_and_for_a_week() {
-    let mut fleet = Fleet::latest(2, &[("web", web())]);
+    let mut fleet = Fleet::new(2, &[("web", web())]);
     let mut fixture = Fixture::deployed(fleet.clone());
     fixture.obtain(request("dashboard", &[DASHBOARD]));
     fixture.complete(HOST, 90);

@@ -40,7 +40,7 @@ pub struct Fleet {
 
 impl Fleet {
     /// Creates a new cluster.
-    pub fn latest(nodes: u64, services: &[(&str, Service)]) -> Self {
+    pub fn new(nodes: u64, services: &[(&str, Service)]) -> Self {
         Self::starting_from(CheckedState::new(), nodes, services)
     }
 

@@ -84,11 +84,10 @@ impl fmt::Display for Remedy {
 
 /// Returns a name as one word of a shell command.
 fn quoted(name: &str) -> String {
-    match name
-        .chars()
-        .all(|c| c.is_ascii_alphanumeric() || "-_./:".contains(c))
-    {
-        true => name.to_owned(),
-        false => format!("'{}'", name.replace('\'', r"'\''")),
+    let is_plain =
+        |character: char| character.is_ascii_alphanumeric() || "-_./:".contains(character);
+    if name.chars().all(is_plain) {
+        return name.to_owned();
     }
+    format!("'{}'", name.replace('\'', r"'\''"))
 }

@@ -58,7 +58,7 @@ impl ClusterKey {
 
     /// Parses the output of [`ClusterKey::reveal`].
     pub fn parse(text: &str) -> Result<Self, SealError> {
-        let mut words = text.trim_start_matches('\u{feff}').split_whitespace();
+        let mut words = text.split_whitespace();
         let mut last = Key::parse(words.next().unwrap_or_default())?;
         let mut keys = Self::single(last.clone());
         for word in words {

@@ -43,7 +43,7 @@ pub const MAX_EXTERNAL_VALUE: u64 = 1_000_000_000;
 /// Further decimal places are dropped.
 #[must_use]
 pub fn parse_thousandths(text: &str) -> Option<u64> {
-    let text = text.trim_start_matches('\u{feff}').trim();
+    let text = text.trim();
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let mut digits = whole.bytes().chain(fraction.bytes());
     if !digits.all(|byte| byte.is_ascii_digit()) {
@@ -63,7 +63,7 @@ mod tests {
         for (text, expected) in [
             ("0", 0),
             ("42\n", 42_000),
-            ("\u{feff} 1.5\r\n", 1_500),
+            (" 1.5\r\n", 1_500),
             ("0.0019", 1),
             ("7.", 7_000),
             ("1000000000", 1_000_000_000_000),

@@ -19,11 +19,14 @@ pub(crate) fn parse(
     text: &[u8],
     limit: usize,
 ) -> Result<Vec<DynamicMessage>, Status> {
-    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
-    let mut input = serde_json::Deserializer::from_slice(if text.trim_ascii().is_empty() {
-        b"{}"
+    let (text, is_malformed) = encoding_rs::UTF_8.decode_with_bom_removal(text);
+    if is_malformed {
+        return Err(Status::invalid_argument("the body is not UTF-8"));
+    }
+    let mut input = serde_json::Deserializer::from_str(if text.trim_ascii().is_empty() {
+        "{}"
     } else {
-        text
+        &text
     });
     let mut messages = Vec::new();
     while input.end().is_err() {

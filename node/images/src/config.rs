@@ -6,7 +6,10 @@ use std::{
 };
 
 use fleet_storage::Digest;
-use serde::{Deserialize, de::IgnoredAny};
+use serde::{
+    Deserialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
 use serde_json::{Value, json};
 
 /// The limit for every JSON document of an image.
@@ -153,9 +156,9 @@ fn oci_architecture(name: &str) -> &str {
     }
 }
 
-/// Parses JSON that may start with a byte order mark.
-pub(crate) fn from_json<'a, T: Deserialize<'a>>(json: &'a [u8]) -> serde_json::Result<T> {
-    serde_json::from_slice(json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json))
+/// Invalid UTF-8 becomes U+FFFD, as in Go's parser, with which Docker reads images.
+pub(crate) fn from_json<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
+    serde_json::from_str(&encoding_rs::UTF_8.decode_with_bom_removal(json).0)
 }
 
 // The types of `oci-spec` lack Docker's `Healthcheck` and `Shell`. Fields are optional because Go

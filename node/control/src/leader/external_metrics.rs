@@ -118,9 +118,12 @@ async fn read(
             });
         }
     };
-    let text = str::from_utf8(&output).ok();
-    text.and_then(parse_thousandths)
+    number(&output)
         .ok_or_else(|| format!("the result is not a number from 0 to {MAX_EXTERNAL_VALUE}"))
+}
+
+fn number(output: &[u8]) -> Option<u64> {
+    parse_thousandths(&fleet_manifest::text::decode(output)?)
 }
 
 /// Adds up the lines of the result of a query. `OK` is the reply to the Redis command `SELECT`.
@@ -247,4 +250,12 @@ fn append(all: &mut Vec<u8>, more: &[u8]) -> Result<(), String> {
     }
     all.extend_from_slice(more);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_number_may_follow_a_byte_order_mark() {
+        assert_eq!(super::number("\u{feff} 1.5\r\n".as_bytes()), Some(1_500));
+    }
 }

@@ -76,5 +76,20 @@ fn credential() -> Result<Option<ClusterKey>, FilesError> {
 
 fn parse(text: &str, path: &Path) -> Result<ClusterKey, FilesError> {
     let path = path.to_owned();
-    ClusterKey::parse(text).map_err(|source| FilesError::ClusterKey { path, source })
+    // The operator may have saved the key with an editor.
+    let (text, _) = encoding_rs::UTF_8.decode_with_bom_removal(text.as_bytes());
+    ClusterKey::parse(&text).map_err(|source| FilesError::ClusterKey { path, source })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_that_an_editor_has_saved_is_read() -> Result<(), FilesError> {
+        let key = ClusterKey::generate();
+        let saved = format!("\u{feff}{}\r\n", key.reveal());
+        assert_eq!(parse(&saved, Path::new("key"))?.reveal(), key.reveal());
+        Ok(())
+    }
 }

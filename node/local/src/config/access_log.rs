@@ -1,5 +1,6 @@
 //! The setting `access_log`: which requests are logged.
 
+use std::fmt;
 use std::num::NonZeroU32;
 use std::str::FromStr;
 
@@ -29,6 +30,16 @@ impl FromStr for AccessLogMode {
                 let invalid = || AccessLogModeError(text.to_owned());
                 n.map(Self::OneIn).ok_or_else(invalid)
             }
+        }
+    }
+}
+
+impl fmt::Display for AccessLogMode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Off => f.write_str("off"),
+            Self::All => f.write_str("all"),
+            Self::OneIn(n) => write!(f, "1/{n}"),
         }
     }
 }

@@ -16,9 +16,9 @@ pub enum SettingsError {
         path: PathBuf,
         source: Box<toml::de::Error>,
     },
-    /// A path is not UTF-8, so it cannot be passed on to the other processes.
-    #[error("a flag is not valid")]
-    Flags(#[source] anyhow::Error),
+    /// The other processes get the settings as TOML, which cannot hold the value.
+    #[error("a setting has a path that is not UTF-8, or a number that is too large")]
+    NotToml(#[source] anyhow::Error),
     #[error("{path:?} cannot be a data directory")]
     DataDir {
         path: PathBuf,

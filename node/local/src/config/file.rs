@@ -69,7 +69,7 @@ impl File {
     pub(super) fn with_flags(flags: &Flags) -> Result<Self, SettingsError> {
         let file = flags.config.as_deref().map(Self::read).transpose()?;
         let merged = file.unwrap_or_default().overridden_by(flags);
-        let mut merged = merged.map_err(SettingsError::Flags)?;
+        let mut merged = merged.map_err(SettingsError::NotToml)?;
         for label in &flags.labels {
             let pair = label.split_once('=').filter(|(key, _)| !key.is_empty());
             let (key, value) = pair.ok_or_else(|| SettingsError::Label(label.clone()))?;

@@ -8,9 +8,9 @@ use super::file::File;
 /// The configured values, in seconds. `None` selects the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IngressTimeouts {
-    client_idle: Option<u32>,
-    proxy_idle: Option<u32>,
-    stop_delay: Option<u32>,
+    pub(super) client_idle: Option<u32>,
+    pub(super) proxy_idle: Option<u32>,
+    pub(super) stop_delay: Option<u32>,
 }
 
 /// The same as the default of nginx's `keepalive_timeout`.

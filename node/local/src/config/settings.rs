@@ -68,8 +68,6 @@ pub struct Settings {
     pub raft: RaftTimers,
     /// A one-node cluster that initialises itself.
     pub dev: bool,
-    /// The values as written, with the defaults filled in. See [`Self::to_toml`].
-    written: File,
 }
 
 /// The timers that determine how fast a dead leader is detected. The defaults elect a new leader
@@ -108,15 +106,56 @@ impl Settings {
         Self::resolve(File::with_flags(flags)?)
     }
 
-    /// Returns the settings as a file, for the processes that the main `fleetd` process starts.
+    /// Returns the settings as a file, for the processes that the main `fleetd` process starts. A
+    /// change of this text replaces them, so it does not depend on how a value was spelled.
     pub fn to_toml(&self) -> String {
+        let or_off = |address: Option<SocketAddr>| {
+            address.map_or(OFF.to_owned(), |address| address.to_string())
+        };
+        let millis = |duration: Duration| u64::try_from(duration.as_millis()).ok();
+        let packages = Vec::from_iter(self.resource_packages.iter().map(|engine| engine.name()));
         let file = File {
-            // These processes have another working directory and environment.
             data_dir: Some(self.data_dir.clone()),
-            // The identity of the node overrides these two.
             name: Some(self.name.clone()),
+            api_listen: Some(self.api_listen.to_string()),
+            advertise: Some(self.advertise.to_string()),
+            http_listen: Some(self.http_listen.to_string()),
+            ipv6: self.ipv6,
+            public_addresses: self.configured_public_addresses.as_deref().map(strings),
+            proxy_protocol_from: Some(strings(&self.proxy_protocol_from)),
+            trusted_proxies: Some(strings(&self.trusted_proxies)),
+            connections_per_address: self.connections_per_address.map(NonZeroU32::get),
+            handshakes_per_address: self.handshakes_per_address.map(NonZeroU32::get),
+            cache_memory: self.cache_memory,
+            client_idle_timeout: self.ingress_timeouts.client_idle,
+            proxy_idle_timeout: self.ingress_timeouts.proxy_idle,
+            ingress_stop_delay: self.ingress_timeouts.stop_delay,
+            https_listen: Some(or_off(self.https_listen)),
+            https_port: self.https_port,
+            metrics_listen: Some(or_off(self.metrics_listen)),
+            dns_listen: Some(or_off(self.dns_listen)),
+            ssh_listen: Some(or_off(self.ssh_listen)),
+            access_log: Some(self.access_log.to_string()),
+            access_log_file: Some(self.access_log_file.clone()),
+            domain: Some(self.domain.clone()),
+            cluster_name: Some(self.cluster_name.clone()),
             roles: Some(self.roles.names()),
-            ..self.written.clone()
+            resource_packages: (!packages.is_empty()).then(|| packages.join(",")),
+            frontend_ports: Some(self.frontend_ports.to_string()),
+            gateway_port: self.gateway_port,
+            frontend_uids: Some(self.frontend_uids.to_string()),
+            container_ids: Some(self.containers.ids.to_string()),
+            container_network: self.containers.network.map(|network| network.to_string()),
+            allow_privileged: Some(self.containers.allow_privileged),
+            allow_link_local: Some(self.containers.allow_link_local),
+            cdi_dirs: Some(self.containers.cdi_dirs.clone()),
+            dev: Some(self.dev),
+            labels: self.labels.clone(),
+            raft: RaftFile {
+                heartbeat_ms: millis(self.raft.heartbeat),
+                election_min_ms: millis(self.raft.election_min),
+                election_max_ms: millis(self.raft.election_max),
+            },
         };
         // Serialising strings, numbers and maps cannot fail.
         toml::to_string(&file).unwrap_or_default()
@@ -157,32 +196,30 @@ impl Settings {
         self.gateway_port.map(NonZeroU16::get).or(default)
     }
 
-    fn resolve(mut file: File) -> Result<Self, SettingsError> {
+    fn resolve(file: File) -> Result<Self, SettingsError> {
         let ingress_timeouts = IngressTimeouts::resolve(&file)?;
         let containers = Containers::resolve(&file)?;
-        let dev = *file.dev.get_or_insert(false);
+        let dev = file.dev.unwrap_or_default();
         let (http_default, https_default) = if dev {
             ("127.0.0.1:8080", "127.0.0.1:8443")
         } else {
             ("0.0.0.0:80", "0.0.0.0:443")
         };
-        let api_listen = fixed_address("api_listen", fill(&mut file.api_listen, "127.0.0.1:7400"))?;
-        let http_listen = address("http_listen", fill(&mut file.http_listen, http_default))?;
-        let https = fill(&mut file.https_listen, https_default);
+        let api_listen =
+            fixed_address("api_listen", &or_default(file.api_listen, "127.0.0.1:7400"))?;
+        let http_listen = address("http_listen", &or_default(file.http_listen, http_default))?;
+        let https = or_default(file.https_listen, https_default);
         // SSH clients connect to the same host names as those of HTTP.
-        let ssh = fill(
-            &mut file.ssh_listen,
-            SocketAddr::new(http_listen.ip(), 2222),
-        );
-        let advertise = fill(&mut file.advertise, api_listen);
-        let roles = match file.roles.take() {
+        let ssh = or_default(file.ssh_listen, SocketAddr::new(http_listen.ip(), 2222));
+        let advertise = or_default(file.advertise, api_listen);
+        let roles = match file.roles {
             Some(roles) => roles.join(",").parse()?,
             None => Roles::default(),
         };
-        let data_dir = absolute(file.data_dir.take(), dev)?;
+        let data_dir = absolute(file.data_dir, dev)?;
         let default_log = Paths::new(&data_dir).access_log();
         Ok(Self {
-            name: name(file.name.take().unwrap_or_else(host_name))?,
+            name: name(file.name.unwrap_or_else(host_name))?,
             api_listen,
             advertise: advertise.parse().map_err(SettingsError::Advertise)?,
             http_listen,
@@ -190,39 +227,41 @@ impl Settings {
             configured_public_addresses: (file.public_addresses.as_ref())
                 .map(|all| ip_addresses(&all.join(",")))
                 .transpose()?,
-            ssh_listen: listener("ssh_listen", ssh, fixed_address)?,
+            ssh_listen: listener("ssh_listen", &ssh, fixed_address)?,
             proxy_protocol_from: networks("proxy_protocol_from", &file.proxy_protocol_from)?,
             trusted_proxies: networks("trusted_proxies", &file.trusted_proxies)?,
             connections_per_address: file.connections_per_address.and_then(NonZeroU32::new),
             handshakes_per_address: file.handshakes_per_address.and_then(NonZeroU32::new),
             cache_memory: file.cache_memory,
             ingress_timeouts,
-            https_listen: listener("https_listen", https, address)?,
+            https_listen: listener("https_listen", &https, address)?,
             https_port: file.https_port,
-            dns_listen: listener("dns_listen", fill(&mut file.dns_listen, OFF), address)?,
-            metrics_listen: metrics_address(fill(&mut file.metrics_listen, OFF))?,
-            access_log: fill(&mut file.access_log, OFF).parse()?,
-            access_log_file: file.access_log_file.get_or_insert(default_log).clone(),
+            dns_listen: listener("dns_listen", &or_default(file.dns_listen, OFF), address)?,
+            metrics_listen: metrics_address(&or_default(file.metrics_listen, OFF))?,
+            access_log: or_default(file.access_log, OFF).parse()?,
+            access_log_file: file.access_log_file.unwrap_or(default_log),
             data_dir,
-            domain: fill(&mut file.domain, "localhost").to_owned(),
-            cluster_name: fill(&mut file.cluster_name, "fleet").to_owned(),
+            domain: or_default(file.domain, "localhost"),
+            cluster_name: or_default(file.cluster_name, "fleet"),
             roles,
-            labels: file.labels.clone(),
-            resource_packages: packages(fill(&mut file.resource_packages, OFF))?,
-            frontend_ports: ports(fill(&mut file.frontend_ports, FRONTEND_PORTS))?,
+            labels: file.labels,
+            resource_packages: packages(&or_default(file.resource_packages, OFF))?,
+            frontend_ports: ports(&or_default(file.frontend_ports, FRONTEND_PORTS))?,
             gateway_port: file.gateway_port,
-            frontend_uids: uids(fill(&mut file.frontend_uids, FRONTEND_UIDS))?,
+            frontend_uids: uids(&or_default(file.frontend_uids, FRONTEND_UIDS))?,
             containers,
             raft: timers(&file.raft)?,
             dev,
-            written: file,
         })
     }
 }
 
-/// Gives a setting its default if it has no value, and returns the value.
-fn fill(setting: &mut Option<String>, default: impl ToString) -> &str {
-    setting.get_or_insert_with(|| default.to_string())
+fn or_default(setting: Option<String>, default: impl ToString) -> String {
+    setting.unwrap_or_else(|| default.to_string())
+}
+
+fn strings(values: &[impl ToString]) -> Vec<String> {
+    values.iter().map(ToString::to_string).collect()
 }
 
 fn address(setting: &'static str, value: &str) -> Result<SocketAddr, SettingsError> {

@@ -95,6 +95,17 @@ fn settings_round_trip_through_the_file_for_child_processes() {
 }
 
 #[test]
+fn the_file_for_child_processes_does_not_depend_on_spelling() {
+    let for_children = |text| settings(text, Flags::default()).unwrap().to_toml();
+    let explicit = "trusted_proxies = ['192.0.2.7/32']\nallow_privileged = false\n\
+                    connections_per_address = 0\n[raft]\nheartbeat_ms = 100";
+    assert_eq!(
+        for_children(explicit),
+        for_children("trusted_proxies = ['192.0.2.7']")
+    );
+}
+
+#[test]
 fn invalid_settings_are_refused_with_a_reason() {
     let cases = [
         (

@@ -3,8 +3,9 @@
 //!
 //! [`common::CheckedState`] checks the invariants after every command. [`properties`] applies
 //! random command sequences, [`simulation`] runs simulated workers and ingresses with seeded
-//! faults, and [`scripts`] runs the commands in `tests/scripts` and compares their output with the
-//! expected one. The other modules each test one topic.
+//! faults, [`laws`] enumerates short histories of rollouts, and [`scripts`] runs the commands in
+//! `tests/scripts` and compares their output with the expected one. The other modules each test
+//! one topic.
 
 #![allow(clippy::unwrap_used, unreachable_pub)]
 // Unlike the model, its tests print their seeds and can rewrite the expected output of scripts.
@@ -31,6 +32,7 @@ mod full_clusters;
 mod git;
 mod guards;
 mod jobs;
+mod laws;
 mod liveness;
 mod migration;
 mod mirrors;

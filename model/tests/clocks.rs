@@ -1,5 +1,5 @@
 //! Steps of cluster time: which deadlines keep their remaining time, what expires, and what keeps
-//! its order. Format level 1 cannot record a step.
+//! its order.
 
 use fleet_model::{
     Command, Time,

@@ -19,7 +19,7 @@ use crate::{
     common::{Fleet, count, digest, manifest, prod, web},
 };
 
-/// Returns a cluster at format level 1, in which the build `aaaa111` is active.
+/// Returns a cluster in which the build `aaaa111` is active.
 fn cluster(nodes: u64) -> Fleet {
     Fleet::new(nodes, &[("web", count(1, |_| ()))])
 }

@@ -35,7 +35,7 @@ fn authority() -> NewAuthority {
     }
 }
 
-/// Four nodes, of which the last is only a worker. It is at format level 1.
+/// Four nodes, of which the last is only a worker.
 fn nodes() -> (CheckedState, Vec<NodeId>) {
     let mut checked = CheckedState::new();
     let (id, name, domain) = ("id".into(), "main".into(), "localhost".into());

@@ -1,6 +1,4 @@
 //! A request id that arrives again: a retry, or a different request.
-//!
-//! Format level 1 does not store the fingerprint of a request.
 
 use fleet_model::{
     Command, Entry, Outcome, Rejection, State, Time, command::Code, ids::RequestId,

@@ -17,7 +17,7 @@ fn fleet() -> Fleet {
         ("admin", without_port),
         ("web", count(2, |_| ())),
     ];
-    // Two nodes at format level 1, with these services in `shop/prod`.
+    // Two nodes, with these services in `shop/prod`.
     Fleet::new(2, &services)
 }
 

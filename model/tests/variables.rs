@@ -1,5 +1,4 @@
-//! The limits of the variables of a release. At format level 1, the state machine does not enforce
-//! the size limit; it is checked only before a command is proposed to Raft.
+//! The limits of the variables of a release.
 
 use fleet_model::{
     Command, Time,

@@ -1,4 +1,4 @@
-//! `registries`.
+//! `fleet registries`, which manages the credentials for private images.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! `snapshot`.
+//! `fleet snapshot`, which saves and restores the data of resources and volumes.
 
 use clap::{Args, Subcommand, ValueEnum};
 

@@ -191,8 +191,7 @@ fn frontends_using<'a>(
     key: &'a EnvironmentKey,
     name: &'a str,
 ) -> impl Iterator<Item = &'a Frontend> {
-    let all = (state.loaded_in(key)).flat_map(|(key, _)| state.frontends_of(key));
-    all.filter(move |frontend| {
+    state.frontends_in_environment(key).filter(move |frontend| {
         let service = state.spec(&frontend.loaded, &frontend.service);
         service.is_some_and(|service| state.mounts_volume(key, service, name))
     })

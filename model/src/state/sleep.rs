@@ -1,9 +1,9 @@
-//! Which environments and resources sleep, and which environments are previews.
+//! Which environments and resources sleep, and which environments are previews or rehearsals.
 
 use crate::{State, app::environment::Environment, app::preview::Preview, ids::EnvironmentKey};
 
 impl State {
-    /// Returns the environment of which this one is a rehearsal.
+    /// Returns the environment that `rehearsal` was copied from.
     pub(crate) fn rehearsed_by(&self, rehearsal: &Environment) -> Option<&Environment> {
         self.environments.get(&EnvironmentKey {
             app: rehearsal.key.app.clone(),

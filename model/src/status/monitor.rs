@@ -47,7 +47,6 @@ pub struct View {
 pub struct Monitor {
     /// The latest report of each process, with its time of arrival.
     reports: BTreeMap<(NodeId, Source), (Report, Millis)>,
-
     progress: Progress,
     /// The age of each condition, and when it was last seen.
     ages: BTreeMap<(Option<NodeId>, ProblemKind), (Millis, Millis)>,

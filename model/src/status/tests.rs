@@ -145,16 +145,6 @@ fn a_pair_without_a_path_is_named_with_its_port() {
 }
 
 #[test]
-fn nodes_of_a_version_without_reports_are_no_problem() {
-    let mut cluster = Cluster::new(3);
-    cluster.node(3).roles = [Role::Control].into();
-    cluster.reports.retain(|(id, _), _| *id == 1);
-    assert_eq!(cluster.run(60), []);
-    cluster.view.leader = Some(NodeId(2));
-    assert_eq!(cluster.run(60), []);
-}
-
-#[test]
 fn a_silent_member_is_reported_with_reason_and_age() {
     let mut cluster = Cluster::new(3);
     cluster.follower(3).silent_for = Some(Millis::seconds(40));

@@ -1,4 +1,4 @@
-//! Renewal windows that the ACME server suggests. They need format level 2.
+//! Renewal windows that the ACME server suggests.
 
 use std::ops::Range;
 

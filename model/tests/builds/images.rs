@@ -1,6 +1,6 @@
 //! Images: which services get one, which workers make and run it, and how layers are shared.
 //!
-//! Images need format level 2. An "old" build or worker is one of fleet 0.1.0.
+//! An "old" build or worker is one of fleet 0.1.0.
 
 mod counts;
 
@@ -30,7 +30,7 @@ impl SourceTree for Files<'_> {
 }
 
 impl Shop {
-    /// Returns a cluster at format level 2 in which nodes 1 to 3 have these capabilities.
+    /// Returns a cluster in which nodes 1 to 3 have these capabilities.
     fn with_capabilities(capabilities: [&[&str]; 3]) -> Self {
         let mut shop = Self::new();
         for (node, names) in (1..).zip(capabilities) {

@@ -5,14 +5,10 @@
 
 use std::mem::discriminant;
 
-use derive_more::Display;
 use fleet_wire::Wire;
 use imbl::Vector;
 
-use super::{
-    PolicyKind, Queueing, Size,
-    display::{LIMIT_ELSEWHERE, Thousandths, lacking},
-};
+use super::{PolicyKind, Queueing, Size};
 use crate::{Time, app::autoscaling::Limits, time::Millis};
 
 /// A decision about the count of a service, with the numbers that explain it.
@@ -69,37 +65,30 @@ pub enum Cause {
 }
 
 /// Why a count is unchanged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire, Display)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum Hold {
     /// The count matches the load.
     #[wire(10)]
-    #[display("the load needs no change")]
     Steady,
     /// The load needs more than the maximum.
     #[wire(11)]
-    #[display("the load needs more than the maximum")]
     AtMaximum,
     /// The wait after the last change is not over: `grace-period` of the policy `step`, or
     /// `cooldown` of the policy `target`.
     #[wire(12)]
-    #[display("the grace period after the last change ends in {remaining}")]
     Grace { remaining: Millis },
     /// A rollout prevents scaling down.
     #[wire(13)]
-    #[display("scaling down waits for the rollout to end")]
     Rollout,
     /// The release is inactive, but keeps its count so that traffic can be switched back to it.
     #[wire(14)]
-    #[display("scaling down waits {remaining}, to allow a fast rollback")]
     Warm { remaining: Millis },
     /// The metrics windows are not filled yet, because the leader or the service is new, or the
     /// release was activated recently.
     #[wire(15)]
-    #[display("collecting samples for another {remaining}")]
     Filling { remaining: Millis },
     /// Some frontends have no recent report.
     #[wire(16)]
-    #[display("only {reported} of {expected} frontends have reported recently")]
     MissingFrontendReports {
         #[wire(1)]
         reported: u32,
@@ -108,7 +97,6 @@ pub enum Hold {
     },
     /// Some ingresses have no recent report.
     #[wire(17)]
-    #[display("only {reported} of {expected} ingresses have reported recently")]
     MissingIngressReports {
         #[wire(1)]
         reported: u32,
@@ -117,38 +105,29 @@ pub enum Hold {
     },
     /// The window has missing or implausible samples.
     #[wire(18)]
-    #[display("samples are missing, and the window is complete again in {remaining}")]
     Gap { remaining: Millis },
     /// No frontend is ready.
     #[wire(19)]
-    #[display("no frontend is ready to be measured")]
     NothingReady,
     /// The policy has no target that applies to this service.
     #[wire(20)]
-    #[display("no target can be measured")]
     NoTarget,
     /// The external metric has no recent value.
     #[wire(2400)]
-    #[display("the external metric has no recent value")]
     MissingExternalMetric,
     /// The effect of the added frontends on a queue is not known yet.
     #[wire(21)]
-    #[display("measuring whether the new frontends help")]
     Growing,
     /// A trial has shown that one frontend serves this many requests per second, in thousandths.
     #[wire(22)]
-    #[display("more frontends helped; one serves up to {} requests/s", Thousandths(*capacity))]
     Helped { capacity: u64 },
     /// A trial has failed, and the next one waits.
     #[wire(23)]
-    #[display("{LIMIT_ELSEWHERE}; the next trial is in {}", remaining.rounded())]
     LimitElsewhere { remaining: Millis },
     #[wire(24)]
-    #[display("requests queue, and the count is at its maximum")]
     QueueAtMaximum,
     /// No node can take the further frontends that the load needs.
     #[wire(25)]
-    #[display("the load needs {frontends} more frontends, and the nodes lack {} for them", lacking(*memory_bytes))]
     NoRoom {
         #[wire(1)]
         frontends: u32,
@@ -158,7 +137,6 @@ pub enum Hold {
     },
     /// Requests wait or are refused, so the count does not fall.
     #[wire(26)]
-    #[display("requests wait for a frontend")]
     Overloaded,
 }
 

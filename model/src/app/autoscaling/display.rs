@@ -9,7 +9,7 @@ use std::fmt;
 use super::{Cause, Decision, Hold, PolicyKind, Reading, Signal, Step};
 use crate::time::Millis;
 
-pub(super) const LIMIT_ELSEWHERE: &str = "more frontends did not help, so the limit is elsewhere";
+const LIMIT_ELSEWHERE: &str = "more frontends did not help, so the limit is elsewhere";
 
 impl Decision {
     /// Returns the result, readings, formula and bounds as one line, without the service and the
@@ -92,6 +92,79 @@ impl Decision {
     }
 }
 
+impl fmt::Display for Hold {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Steady => f.write_str("the load needs no change"),
+            Self::AtMaximum => f.write_str("the load needs more than the maximum"),
+            Self::Grace { remaining } => {
+                write!(
+                    f,
+                    "the grace period after the last change ends in {remaining}"
+                )
+            }
+            Self::Rollout => f.write_str("scaling down waits for the rollout to end"),
+            Self::Warm { remaining } => {
+                write!(
+                    f,
+                    "scaling down waits {remaining}, to allow a fast rollback"
+                )
+            }
+            Self::Filling { remaining } => {
+                write!(f, "collecting samples for another {remaining}")
+            }
+            Self::MissingFrontendReports { reported, expected } => {
+                write!(
+                    f,
+                    "only {reported} of {expected} frontends have reported recently"
+                )
+            }
+            Self::MissingIngressReports { reported, expected } => {
+                write!(
+                    f,
+                    "only {reported} of {expected} ingresses have reported recently"
+                )
+            }
+            Self::Gap { remaining } => write!(
+                f,
+                "samples are missing, and the window is complete again in {remaining}"
+            ),
+            Self::NothingReady => f.write_str("no frontend is ready to be measured"),
+            Self::MissingExternalMetric => f.write_str("the external metric has no recent value"),
+            Self::Overloaded => f.write_str("requests wait for a frontend"),
+            Self::Growing => f.write_str("measuring whether the new frontends help"),
+            Self::Helped { capacity } => write!(
+                f,
+                "more frontends helped; one serves up to {} requests/s",
+                Thousandths(*capacity)
+            ),
+            Self::LimitElsewhere { remaining } => {
+                write!(
+                    f,
+                    "{LIMIT_ELSEWHERE}; the next trial is in {}",
+                    remaining.rounded()
+                )
+            }
+            Self::NoRoom {
+                frontends,
+                memory_bytes,
+            } => {
+                write!(
+                    f,
+                    "the load needs {frontends} more frontends, and the nodes lack "
+                )?;
+                match memory_bytes.div_ceil(1 << 20) {
+                    0 => f.write_str("the CPU or the GPUs for them"),
+                    mib => write!(f, "the {mib} MiB of memory for them"),
+                }
+            }
+            Self::QueueAtMaximum => f.write_str("requests queue, and the count is at its maximum"),
+            // None of the autoscaling targets applies to this service.
+            Self::NoTarget => f.write_str("no target can be measured"),
+        }
+    }
+}
+
 /// Formats thousandths without trailing zeros: `93`, `1.86`, `0.004`.
 pub(crate) struct Thousandths(pub(crate) u64);
 
@@ -113,14 +186,6 @@ impl fmt::Display for Thousandths {
 impl fmt::Display for Signal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(self.as_str())
-    }
-}
-
-/// Names what the nodes lack for further frontends.
-pub(super) fn lacking(memory_bytes: u64) -> String {
-    match memory_bytes.div_ceil(1 << 20) {
-        0 => "the CPU or the GPUs".to_owned(),
-        mib => format!("the {mib} MiB of memory"),
     }
 }
 

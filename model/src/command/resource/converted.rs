@@ -36,7 +36,7 @@ pub(in crate::command) fn stop_service(
     conversion: &Conversion,
     why: &str,
 ) {
-    let all = (state.loaded_in(key)).flat_map(|(key, _)| state.frontends_of(key));
+    let all = state.frontends_in_environment(key);
     let servers = all.filter(|frontend| conversion.is_of(&frontend.service));
     let ids = servers.map(|frontend| frontend.id).collect();
     frontend::stop_all(state, ids, why);

@@ -355,7 +355,7 @@ impl From<MembershipError> for Status {
                 Code::FailedPrecondition,
                 "QUORUM",
                 "fleet cluster status shows what is wrong; nodes that will never come back are removed \
-             by fleet node remove",
+                 by fleet node remove",
             ),
             MembershipError::Domain(_) => (
                 Code::InvalidArgument,

@@ -15,21 +15,44 @@ pub(super) struct DigestLocks(Arc<Mutex<LockMap>>);
 
 type LockMap = BTreeMap<Digest, Arc<tokio::sync::Mutex<()>>>;
 
+/// Holds or awaits a lock. The last guard of a digest removes its lock from the map.
+pub(super) struct DigestGuard {
+    locks: DigestLocks,
+    digest: Digest,
+    mutex: Arc<tokio::sync::Mutex<()>>,
+    lock_guard: Option<OwnedMutexGuard<()>>,
+}
+
 impl DigestLocks {
-    pub(super) async fn lock(&self, digest: &Digest) -> OwnedMutexGuard<()> {
-        let mutex = Arc::clone(self.in_use().entry(digest.clone()).or_default());
-        mutex.lock_owned().await
+    pub(super) async fn lock(&self, digest: &Digest) -> DigestGuard {
+        let mutex = Arc::clone(self.map().entry(digest.clone()).or_default());
+        let mut guard = DigestGuard {
+            locks: self.clone(),
+            digest: digest.clone(),
+            mutex,
+            lock_guard: None,
+        };
+        guard.lock_guard = Some(Arc::clone(&guard.mutex).lock_owned().await);
+        guard
     }
 
     #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
-        self.in_use().is_empty()
+        self.map().is_empty()
     }
 
-    /// Forgets the locks to which only the map refers, and returns the others.
-    fn in_use(&self) -> MutexGuard<'_, LockMap> {
-        let mut map = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        map.retain(|_, mutex| Arc::strong_count(mutex) > 1);
-        map
+    fn map(&self) -> MutexGuard<'_, LockMap> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for DigestGuard {
+    fn drop(&mut self) {
+        self.lock_guard = None;
+        let mut map = self.locks.map();
+        // Only the map and this guard refer to the lock, so no other task waits.
+        if Arc::strong_count(&self.mutex) == 2 {
+            map.remove(&self.digest);
+        }
     }
 }

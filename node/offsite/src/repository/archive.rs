@@ -2,15 +2,12 @@
 
 use std::{
     collections::BTreeMap,
-    future,
     io::{self, Read},
 };
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use fleet_blobs::Digest;
-use futures::{TryStreamExt as _, stream};
 use tokio::sync::mpsc;
-use tokio_util::io::{StreamReader, SyncIoBridge};
 use zstd::stream::read::Encoder;
 
 use super::Repository;
@@ -46,16 +43,14 @@ impl Repository {
         &self,
         object: &str,
         form: Form,
-        mut chunks: mpsc::Receiver<Bytes>,
+        chunks: mpsc::Receiver<Bytes>,
         max_bytes: u64,
     ) -> Result<(), Error> {
-        let dropped = || io::Error::from(io::ErrorKind::UnexpectedEof);
-        let chunks = stream::poll_fn(move |context| {
-            let received = chunks.poll_recv(context);
-            received.map(|chunk| Some(chunk.ok_or_else(dropped)))
-        });
-        let chunks = chunks.try_take_while(|chunk| future::ready(Ok(!chunk.is_empty())));
-        let reader = SyncIoBridge::new(StreamReader::new(chunks));
+        let reader = Terminated {
+            chunks,
+            chunk: Bytes::new(),
+            has_ended: false,
+        };
         let compressed: Box<dyn Read + Send> = match form {
             Form::Plain => Box::new(Encoder::new(reader, 0).map_err(Error::local)?),
             Form::Zstd => Box::new(reader),
@@ -154,5 +149,24 @@ fn send_all(mut content: impl Read, chunks: &mpsc::Sender<Bytes>) -> io::Result<
         if read == 0 || chunks.blocking_send(chunk.into()).is_err() {
             return Ok(());
         }
+    }
+}
+
+struct Terminated {
+    chunks: mpsc::Receiver<Bytes>,
+    chunk: Bytes,
+    has_ended: bool,
+}
+
+impl Read for Terminated {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.chunk.is_empty() && !self.has_ended {
+            self.chunk = self
+                .chunks
+                .blocking_recv()
+                .ok_or(io::ErrorKind::UnexpectedEof)?;
+            self.has_ended = self.chunk.is_empty();
+        }
+        (&mut self.chunk).reader().read(buffer)
     }
 }

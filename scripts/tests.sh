@@ -10,7 +10,7 @@ readonly DEFAULT_IMAGES=(busybox nginx postgres python redis)
 # What `./dev test` compiles and runs. `--rest` runs the complement, so CI misses no test.
 readonly QUICK_PROGRAMS=(--workspace --lib --test model --test scenarios)
 # The exceptions need large tools, or run simulations for minutes.
-readonly QUICK_UNIT_TESTS='(kind(lib) | binary(model)) - test(/interoperability::|^simulation::/)'
+readonly QUICK_UNIT_TESTS='(kind(lib) | binary(model)) - test(/interoperability::|^(simulation|laws)::/)'
 # In the order of the README.
 readonly GUARANTEES=(whole_cluster_killed activations frontend_killed rollback without_quorum images::durable::faults images::protection)
 

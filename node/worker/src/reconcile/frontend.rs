@@ -10,13 +10,14 @@ use fleet_model::{
     Cause,
     process::assignment::HealthCheck,
     process::assignment::{Assignment, Desired, FrontendStatus},
-    process::frontend::Phase,
+    process::frontend::{ListeningPorts, Phase},
 };
 use tokio::time::Instant;
 
 use super::{
     action::{Action, Next, StopReason},
     end::End,
+    listeners::ListenerSearch,
     next::{DesiredState, begin, next, waits_for_lease},
     ports::ChosenPorts,
     stage::{Outcome, Stage, StopAttempt},
@@ -223,8 +224,18 @@ impl Frontend {
             reason: self.reason(),
             based_on_index: self.based_on_index,
             home_status: running.and_then(|running| running.home.status),
-            listens: running.and_then(|running| running.listeners.as_ref()?.report()),
+            listens: self.listens(),
         }
+    }
+
+    /// A starting container without a report counts as listening on all ports. So one whose process
+    /// does not exist yet reports that it has none.
+    fn listens(&self) -> Option<ListeningPorts> {
+        if let Some(running) = self.stage.running() {
+            return running.listeners.as_ref()?.report();
+        }
+        let is_starting = self.phase() == Phase::Starting && !self.stops_with_node;
+        (is_starting && ListenerSearch::applies_to(&self.assignment)).then(ListeningPorts::default)
     }
 
     pub(crate) fn phase(&self) -> Phase {
@@ -297,5 +308,33 @@ pub(crate) fn address(host: &str, port: u16) -> String {
         format!("[{host}]:{port}")
     } else {
         format!("{host}:{port}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::assignment::testing;
+
+    #[test]
+    fn a_container_listens_on_no_port_before_its_process_exists() {
+        let now = Now {
+            instant: Instant::now(),
+            unix_ms: 1,
+        };
+        let listens = |assignment, stage| {
+            let accepted = Frontend::accept(assignment, 1, now);
+            Frontend { stage, ..accepted }.status("node").listens
+        };
+        let initialising = Stage::Initialising { in_flight: true };
+        for stage in [
+            Stage::Fetched,
+            initialising,
+            Stage::Starting { exited: None },
+        ] {
+            let no_port = Some(ListeningPorts::default());
+            assert_eq!(listens(testing::container(1), stage.clone()), no_port);
+            assert_eq!(listens(testing::assignment(1), stage), None);
+        }
     }
 }

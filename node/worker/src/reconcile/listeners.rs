@@ -30,9 +30,13 @@ pub(crate) struct ListenerSearch {
 }
 
 impl ListenerSearch {
-    /// Returns `None` unless the process is a frontend in its own network.
+    /// Whether the process is a frontend in its own network.
+    pub(super) fn applies_to(assignment: &Assignment) -> bool {
+        assignment.has_own_network() && assignment.job.is_none()
+    }
+
     pub(super) fn begin(assignment: &Assignment, verdict: Verdict, now: Instant) -> Option<Self> {
-        (assignment.has_own_network() && assignment.job.is_none()).then(|| Self {
+        Self::applies_to(assignment).then(|| Self {
             probe: ProbeState::DueAt(now + MIN_PAUSE),
             found: (verdict == Verdict::Starting).then(ListeningPorts::default),
             since: now,

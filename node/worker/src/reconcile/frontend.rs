@@ -234,7 +234,7 @@ impl Frontend {
         if let Some(running) = self.stage.running() {
             return running.listeners.as_ref()?.report();
         }
-        let is_starting = self.phase() == Phase::Starting && !self.stops_with_node;
+        let is_starting = self.phase() == Phase::Starting;
         (is_starting && ListenerSearch::applies_to(&self.assignment)).then(ListeningPorts::default)
     }
 

@@ -16,7 +16,7 @@ use super::{
     },
     Users,
     open_files::OpenFiles,
-    tracked::{Part, Tracked},
+    tracked::{Part, Sent, Tracked},
 };
 
 /// After a part that was this quick, another would hardly shorten the pause.
@@ -84,7 +84,8 @@ impl MirrorSource {
             Some(users) => round.parts(users, max_pause, scratch, link.progress, &mut output),
             None => {
                 round.volumes.iter_mut().for_each(Tracked::distrust_events);
-                round.part(&[], true, link.progress, &mut output)
+                let sent = round.part(&[], true, link.progress, &mut output);
+                sent.and_then(|sent| check_unchanged(sent).map(|()| sent.has_changed))
             }
         };
         let committed = sent.and_then(|has_changed| {
@@ -113,7 +114,8 @@ impl Round {
         output: &mut dyn Sink,
     ) -> io::Result<bool> {
         let (start, mut pause) = (Instant::now(), Duration::ZERO);
-        if !self.part(&users.pids()?, false, progress, output)? {
+        let first = self.part(&users.pids()?, false, progress, output)?;
+        if !first.has_changed {
             return Ok(false);
         }
         let (mut before, mut took) = (Duration::MAX, start.elapsed());
@@ -143,25 +145,26 @@ impl Round {
         Ok(true)
     }
 
-    /// Returns whether anything has changed.
     fn part(
         &mut self,
         pids: &[u32],
         is_frozen: bool,
         progress: &Progress,
         output: &mut dyn Sink,
-    ) -> io::Result<bool> {
+    ) -> io::Result<Sent> {
         let part = Part {
             seed: self.seed,
             is_frozen,
             open_files: &OpenFiles::of(pids),
             progress,
         };
-        let mut has_changed = false;
+        let mut all = Sent::default();
         for (number, volume) in (0..).zip(&mut self.volumes) {
-            has_changed |= volume.send(number, part, output)?;
+            let sent = volume.send(number, part, output)?;
+            all.has_changed |= sent.has_changed;
+            all.has_missed_a_file |= sent.has_missed_a_file;
         }
-        Ok(has_changed)
+        Ok(all)
     }
 
     /// The inner error is that the users did not stay frozen, as when one has to stop. The part then
@@ -186,6 +189,18 @@ impl Round {
             .and_then(|pids| self.part(&pids, true, &progress, spool));
         let thawed = users.thaw();
         *pause += start.elapsed();
-        sent.map(|_| thawed)
+        let sent = sent?;
+        if thawed.is_ok() {
+            check_unchanged(sent)?;
+        }
+        Ok(thawed)
     }
+}
+
+/// Checks a part during which no user ran.
+fn check_unchanged(sent: Sent) -> io::Result<()> {
+    if sent.has_missed_a_file {
+        return Err(CopyError::SourceChanged.into());
+    }
+    Ok(())
 }

@@ -420,6 +420,27 @@ fn a_former_source_stays_complete_until_it_has_received_the_difference() {
     assert!(it.quiet_round().sent < 5 * BLOCK);
 }
 
+#[test]
+fn a_round_goes_on_if_files_are_removed_during_a_freeze_that_ends_early() {
+    let write = Edit::Write {
+        offset: 0,
+        length: 2 * BLOCK,
+    };
+    // An edit goes to every second volume, so an odd number of them reaches both.
+    let names = || ["a", "b", "c", "d", "e"].map(PathBuf::from).into_iter();
+    let edits = [write.clone(), write, Edit::Remove];
+    let during = Vec::from_iter(
+        edits
+            .iter()
+            .flat_map(|edit| names().map(|name| (name, edit.clone()))),
+    );
+    let mut fixture = Fixture::new();
+    for _ in 0..40 {
+        fixture.round(&during, Fault::EarlyThaw).result.unwrap();
+        fixture.close();
+    }
+}
+
 fn fault() -> impl Strategy<Value = Fault> {
     prop_oneof![
         8 => Just(Fault::None),

@@ -10,7 +10,7 @@ use std::{
 
 use super::{
     super::{
-        CopyError, Progress, Target,
+        Progress, Target,
         index::{Hashes, Index},
         listing::{self, Listing, Record, as_path, compare, is_below, split},
         protocol::{Change, Sink},
@@ -60,6 +60,14 @@ pub(super) struct Part<'a> {
     pub(super) is_frozen: bool,
     pub(super) open_files: &'a OpenFiles,
     pub(super) progress: &'a Progress,
+}
+
+/// The result of a part.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Sent {
+    pub(super) has_changed: bool,
+    /// A file was removed or replaced while the part ran, so it shows no single instant.
+    pub(super) has_missed_a_file: bool,
 }
 
 impl Tracked {
@@ -124,13 +132,13 @@ impl Tracked {
         Ok(())
     }
 
-    /// Sends the changes since the last part, and returns whether there were any.
+    /// Sends the changes since the last part.
     pub(super) fn send(
         &mut self,
         volume: u32,
         part: Part<'_>,
         output: &mut dyn Sink,
-    ) -> io::Result<bool> {
+    ) -> io::Result<Sent> {
         let (settled, root) = (settled(), File::open(&self.root)?);
         let events = self.watcher.as_ref().and_then(Watcher::take);
         // The first write to a new mapping updates the change time, except in tmpfs.
@@ -162,7 +170,7 @@ impl Tracked {
                 paths.entry(path.clone()).or_default();
             }
             if paths.is_empty() {
-                return Ok(false);
+                return Ok(Sent::default());
             }
             some = self.list_some(&root, paths, part.progress)?;
         }
@@ -192,12 +200,12 @@ impl Tracked {
         changes.max_renames = 0;
         changes.unwritten = &attributes - &open;
         let mut records = changes.send(old, &mut listing, &self.scratch)?;
-        if part.is_frozen && changes.has_missed_a_file {
-            return Err(CopyError::SourceChanged.into());
-        }
-        let has_changed = has_events || changes.has_differences;
+        let sent = Sent {
+            has_changed: has_events || changes.has_differences,
+            has_missed_a_file: changes.has_missed_a_file,
+        };
         self.remember(&mut records, (!is_whole).then_some(known))?;
-        Ok(has_changed)
+        Ok(sent)
     }
 
     /// Stores the records of a part. They take the place of `known`, or else of all.

@@ -20,6 +20,9 @@ use crate::{
 /// Reports that are older than this are ignored.
 const REPORT_LIFETIME: Millis = Millis::seconds(10);
 
+/// The agents of a large cluster take up to this long to learn of a new control node.
+const DISCOVERY_TIME: Millis = Millis::seconds(120);
+
 /// A problem that disappears and returns within this time keeps its age. That happens, for example,
 /// during a change of leader.
 const RECURRENCE_WINDOW: Millis = Millis::seconds(10);
@@ -47,6 +50,10 @@ pub struct View {
 pub struct Monitor {
     /// The latest report of each process, with its time of arrival.
     reports: BTreeMap<(NodeId, Source), (Report, Millis)>,
+    /// The nodes whose agent has sent a report, and so knows of this control node.
+    agents: BTreeSet<NodeId>,
+    /// When it first looked for problems.
+    started: Option<Millis>,
     progress: Progress,
     /// The age of each condition, and when it was last seen.
     ages: BTreeMap<(Option<NodeId>, ProblemKind), (Millis, Millis)>,
@@ -54,6 +61,9 @@ pub struct Monitor {
 
 impl Monitor {
     pub fn receive(&mut self, node: NodeId, source: Source, report: Report, now: Millis) {
+        if source == Source::Agent {
+            self.agents.insert(node);
+        }
         self.reports.insert((node, source), (report, now));
     }
 
@@ -134,6 +144,7 @@ impl Monitor {
     /// The current problems, by node and kind. Their ages are only as precise as the interval
     /// between two calls.
     pub fn problems(&mut self, state: &State, view: &View, now: Millis) -> Vec<Problem> {
+        self.started.get_or_insert(now);
         let mut found = self.reported(state, view, now);
         if view.leader.is_none() {
             found.push(Problem::of_cluster(
@@ -221,7 +232,9 @@ impl Monitor {
             });
         }
         let silent = self.report(node.id, Source::Agent, now).is_none();
-        silent.then(|| lost("its agent sends no reports"))
+        let running_for = elapsed_between(self.started.unwrap_or(now), now);
+        let should_report = self.agents.contains(&node.id) || running_for > DISCOVERY_TIME;
+        (silent && should_report).then(|| lost("its agent sends no reports"))
     }
 
     fn disk(&self, node: NodeId, now: Millis) -> Option<Problem> {

@@ -259,8 +259,8 @@ fn an_agent_that_stopped_before_the_monitor_started_is_lost() {
     let mut cluster = Cluster::new(3);
     cluster.node(3).roles = [Role::Control].into();
     cluster.stop(3, Source::Agent);
-    assert_eq!(cluster.kinds(1), []);
-    assert_eq!(cluster.kinds(16), [(3, AgentLost)]);
+    assert_eq!(cluster.kinds(130), [], "it may not know of this node yet");
+    assert_eq!(cluster.kinds(10), [(3, AgentLost)]);
 }
 
 #[test]

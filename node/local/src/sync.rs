@@ -21,6 +21,7 @@ use crate::config::{Node, Peers};
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Each call costs a handshake, so the interval grows with the cluster.
 const INTERVAL_PER_NODE: Duration = Duration::from_secs(1);
+/// The monitor of a new control node waits this long for the first report of an agent.
 const MAX_INTERVAL: Duration = Duration::from_secs(120);
 
 /// The pause after a failure. Each further failure lengthens the pause by this amount, up to

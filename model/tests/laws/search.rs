@@ -241,7 +241,8 @@ impl Search {
 }
 
 /// A cluster is at rest when it has reached no new state for this long. That is longer than a slow
-/// start, and shorter than the deadline of a rollout, because a time-out is no progress.
+/// start. Except for the two waits below, it is shorter than the deadline of a rollout, because a
+/// time-out is no progress.
 fn rest(moment: &Moment) -> Millis {
     // fleet cannot know that the ingress of a lost node has stopped sending requests.
     if moment.cluster.faults.dead.is_some() {

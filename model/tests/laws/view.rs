@@ -1,5 +1,5 @@
 //! What a user can see, with `fleet ps`, `scale`, `releases` and `env describe`, and with requests.
-//! The laws and the user's choices read nothing else.
+//! Of fleet's state, the laws read nothing else.
 
 use std::{collections::BTreeSet, fmt, ops::RangeInclusive};
 

@@ -107,7 +107,7 @@ impl Settings {
     }
 
     /// Returns the settings as a file, for the processes that the main `fleetd` process starts. A
-    /// change of this text replaces them, so it does not depend on how a value was spelled.
+    /// change of this text replaces them, so it has the parsed values and not their spelling.
     pub fn to_toml(&self) -> String {
         let or_off = |address: Option<SocketAddr>| {
             address.map_or(OFF.to_owned(), |address| address.to_string())

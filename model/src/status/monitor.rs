@@ -14,6 +14,7 @@ use crate::{
     State,
     cluster::node::{LOST_AFTER, Lease, Node, Role},
     ids::NodeId,
+    team::problem::Key,
     time::Millis,
 };
 
@@ -175,7 +176,7 @@ impl Monitor {
             if let Some(detail) = view.failed_routes.get(&node.id).filter(|_| is_leader) {
                 found.push(Problem::new(node.id, ProblemKind::RouteFailed, detail));
             }
-            found.extend(self.agent(node, now));
+            found.extend(self.agent(state, node, now));
             found.extend(self.disk(node.id, now));
             let has_agent = self.report(node.id, Source::Agent, now).is_some();
             found.extend(network::problems(state, gateways, node, has_agent));
@@ -223,7 +224,7 @@ impl Monitor {
         }
     }
 
-    fn agent(&self, node: &Node, now: Millis) -> Option<Problem> {
+    fn agent(&self, state: &State, node: &Node, now: Millis) -> Option<Problem> {
         let lost = |detail| Problem::new(node.id, ProblemKind::AgentLost, detail);
         if node.has(Role::Worker) {
             return (node.lease == Lease::Lost).then(|| Problem {
@@ -233,8 +234,11 @@ impl Monitor {
         }
         let silent = self.report(node.id, Source::Agent, now).is_none();
         let running_for = elapsed_between(self.started.unwrap_or(now), now);
-        let should_report = self.agents.contains(&node.id) || running_for > DISCOVERY_TIME;
-        (silent && should_report).then(|| lost("its agent sends no reports"))
+        let may_be_unaware = !self.agents.contains(&node.id) && running_for <= DISCOVERY_TIME;
+        // Only a report ends an incident, and not a restart of this process.
+        let key = || Key::new(ProblemKind::AgentLost, None, &node.name);
+        (silent && (!may_be_unaware || state.open_incident(&key()).is_some()))
+            .then(|| lost("its agent sends no reports"))
     }
 
     fn disk(&self, node: NodeId, now: Millis) -> Option<Problem> {

@@ -4,6 +4,7 @@ use super::{ProblemKind::*, *};
 use crate::{
     State,
     cluster::node::{Lease, Node, Role},
+    team::problem::{Incident, Key},
 };
 
 const EPOCH: u64 = 1_800_000_000_000;
@@ -261,6 +262,22 @@ fn an_agent_that_stopped_before_the_monitor_started_is_lost() {
     cluster.stop(3, Source::Agent);
     assert_eq!(cluster.kinds(130), [], "it may not know of this node yet");
     assert_eq!(cluster.kinds(10), [(3, AgentLost)]);
+}
+
+#[test]
+fn an_agent_that_is_known_to_be_lost_stays_so_for_a_new_monitor() {
+    let mut cluster = Cluster::new(3);
+    cluster.node(3).roles = [Role::Control].into();
+    cluster.stop(3, Source::Agent);
+    let key = Key::new(AgentLost, None, &cluster.node(3).name);
+    let incident = Incident {
+        since: Time(EPOCH),
+        sequence: 1,
+        ended: None,
+        recurs: false,
+    };
+    cluster.state.team_mut().incidents.insert(key, incident);
+    assert_eq!(cluster.kinds(17), [(3, AgentLost)]);
 }
 
 #[test]

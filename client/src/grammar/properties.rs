@@ -4,6 +4,7 @@ use proptest::prelude::*;
 
 use super::words::{ENVIRONMENT_VERBS, VARIABLE_VERBS};
 use super::{canonical, is_environment_name, is_release_reference, synonyms};
+use crate::args::COMMANDS;
 
 /// Generates words of the grammar and arbitrary strings.
 fn word() -> impl Strategy<Value = String> {
@@ -17,6 +18,8 @@ fn word() -> impl Strategy<Value = String> {
             "vars",
             "help",
             "apps",
+            "app",
+            "p",
             "release",
             "node",
             "config",
@@ -67,12 +70,14 @@ proptest! {
     fn every_argument_comes_from_the_input(line in prop::collection::vec(word(), 0..8)) {
         let inserted_words = ["envs", "vars", "list", "describe", "recycling", "status", "show", "releases", "--help", "--unset", "--undo", "varnish"];
         let is_synonym = |token: &str| line.iter().any(|word| synonyms::verbs(word).contains(&token));
+        let nouns = Vec::from_iter(line.iter().filter_map(|word| synonyms::noun(&COMMANDS, word)));
+        let is_noun = |token: &str| nouns.iter().any(|noun| noun.get_name() == token);
         for token in canonical(&line).unwrap_or_default() {
             let value = token.strip_prefix("--").and_then(|flag| flag.split_once('='));
             let typed = |word: &str| line.iter().any(|w| w == word || w.ends_with(word));
             prop_assert!(
                 inserted_words.contains(&token.as_str()) || typed(&token) || value.is_some_and(|(_, v)| typed(v))
-                    || ["--wait", "--stale"].contains(&token.as_str()) || is_synonym(&token),
+                    || ["--wait", "--stale"].contains(&token.as_str()) || is_synonym(&token) || is_noun(&token),
                 "{token} is not in {line:?}"
             );
         }

@@ -58,7 +58,8 @@ compile_all_tests() {
 # The tests make a missing image themselves, but that would count against their time.
 base_images() { cluster-tests/base-images "$@" >/dev/null; }
 
-quick_unit_tests() { nextest "unit tests" "${QUICK_PROGRAMS[@]}" -E "$QUICK_UNIT_TESTS"; }
+# Over half of their time is spent waiting for timers, so they get one thread more than other tests.
+quick_unit_tests() { NEXTEST_TEST_THREADS=4 nextest "unit tests" "${QUICK_PROGRAMS[@]}" -E "$QUICK_UNIT_TESTS"; }
 
 guarantees() {
     local name

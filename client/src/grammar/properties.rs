@@ -72,12 +72,15 @@ proptest! {
         let is_synonym = |token: &str| line.iter().any(|word| synonyms::verbs(word).contains(&token));
         let nouns = Vec::from_iter(line.iter().filter_map(|word| synonyms::noun(&COMMANDS, word)));
         let is_noun = |token: &str| nouns.iter().any(|noun| noun.get_name() == token);
-        for token in canonical(&line).unwrap_or_default() {
+        let tokens = canonical(&line).unwrap_or_default();
+        let command = tokens.iter().position(|token| !token.starts_with('-'));
+        for (index, token) in tokens.into_iter().enumerate() {
             let value = token.strip_prefix("--").and_then(|flag| flag.split_once('='));
             let typed = |word: &str| line.iter().any(|w| w == word || w.ends_with(word));
             prop_assert!(
                 inserted_words.contains(&token.as_str()) || typed(&token) || value.is_some_and(|(_, v)| typed(v))
-                    || ["--wait", "--stale"].contains(&token.as_str()) || is_synonym(&token) || is_noun(&token),
+                    || ["--wait", "--stale"].contains(&token.as_str()) || is_synonym(&token)
+                    || command == Some(index) && is_noun(&token),
                 "{token} is not in {line:?}"
             );
         }
